@@ -33,6 +33,7 @@ from checker.vocabulary import (
     Healed,
     OnDisk,
     Phase,
+    Proof,
     Recovered,
     RunOp,
     ServerEntry,
@@ -91,7 +92,7 @@ def typed(op: Op, run: RunOp | None) -> bool:
     if kind is not FaultOp and op.type != "info":
         raise ValueProblem(f"{f!r} is a plain report, whose type is 'info', not {op.type!r}")
     try:
-        value: Any = _convert(op.value, kind)
+        value: Any = _state(op.value) if kind is State else _convert(op.value, kind)
     except msgspec.ValidationError as error:
         raise ValueProblem(f"the value of {f!r} is not right: {error}") from None
     if kind is RunOp:
@@ -125,18 +126,45 @@ def typed_state(op: Op, run: RunOp) -> bool:
     server = run.ensemble.get(process)
     if server is None or op.type != "info":
         return False
-    try:
-        state = msgspec.convert(op.value, State)
-    except msgspec.ValidationError:
-        return False
-    if state.role == "LEADING" or state.established or state.sid not in (None, server.sid):
+    state = op.value
+    if type(state) is not State:
+        try:
+            op.value = state = msgspec.convert(state, State, str_keys=True)
+        except msgspec.ValidationError:
+            return False
+    if state.established or state.sid != server.sid:
         _check_server(process, state, server)
-    else:
+    elif state.role != "LEADING":
         state.evidence = None
     if state.group is not None if run.groups is None else state.group not in run.groups:
         _check_group(state.group, run)
-    op.value = state
     return True
+
+
+def _state(value: Any) -> Any:
+    """`value` as a State, in whichever way it writes its evidence.  Raises msgspec.ValidationError, ValueProblem."""
+    if isinstance(value, dict) and isinstance(shown := value.get("evidence"), dict):
+        value = value | {"evidence": _proof(shown) if value.get("role") == "LEADING" else None}
+    return _convert(value, State)
+
+
+def _proof(shown: dict[str, Any]) -> Proof:
+    sids = {kind: _sids(kind, shown.get(kind)) for kind in ("votes", "epoch_acks", "newleader_acks")}
+    if isinstance(votes := sids["votes"], dict):
+        sids["votes"] = {sid: vote if isinstance(vote, dict) else {} for sid, vote in votes.items()}
+    return msgspec.convert(shown | sids, Proof)
+
+
+def _sids(kind: str, shown: Any) -> list[int] | dict[int, Any] | None:
+    """The same with numbers for sids, which may stand in quotes."""
+    if shown is None:
+        return None
+    if not isinstance(shown, list | dict):
+        raise ValueProblem(f"evidence.{kind} has to be a list of sids, or an object by sid, not {shown!r}")
+    for sid in shown:
+        if type(sid) is not int and not (isinstance(sid, str) and re.fullmatch("-?[0-9]+", sid) and len(sid) < 100):
+            raise ValueProblem(f"evidence.{kind}: {sid!r} is not a sid")
+    return [int(sid) for sid in shown] if isinstance(shown, list) else {int(sid): said for sid, said in shown.items()}
 
 
 def _convert(value: Any, kind: type[msgspec.Struct]) -> msgspec.Struct:
@@ -222,21 +250,8 @@ def _check_server(host: Process, value: State | Started | OnDisk, server: Server
     if type(value) is State:
         if value.role != "LEADING":
             value.evidence = None
-        for kind in OF_SIDS if value.evidence else ():
-            _check_sids(kind, (value.evidence or {}).get(kind))
         if value.established and (value.role != "LEADING" or value.epoch is None):
             raise ValueProblem('"established" is said of a leader, and with its "epoch"')
-
-
-OF_SIDS = ("votes", "epoch_acks", "newleader_acks")
-
-
-def _check_sids(kind: str, shown: Any) -> None:
-    if shown is not None and not isinstance(shown, list | dict):
-        raise ValueProblem(f"evidence.{kind} has to be a list of sids, or an object by sid, not {shown!r}")
-    for sid in shown or ():
-        if type(sid) is not int and not (isinstance(sid, str) and re.fullmatch("-?[0-9]{1,18}", sid)):
-            raise ValueProblem(f"evidence.{kind}: {sid!r} is not a sid")
 
 
 def _compact(fault: FaultOp, f: str, run: RunOp) -> None:

@@ -122,11 +122,13 @@ class Effects:
         return effects >> self.first["paused"] & self.downs
 
     def unfit(self, effects: int) -> int:
-        """The hosts with any of these effects on their servers, each by the bit of its `down`."""
-        hit = effects
-        for _ in ON_HOSTS[1:]:
-            effects >>= len(self.hosts)
-            hit |= effects
+        """The hosts whose servers these effects may keep from work, each by the bit of its `down`."""
+        if effects >> self.unknown_from:
+            return self.downs
+        hit, on_hosts = 0, effects & ~self.links
+        while on_hosts:
+            hit |= on_hosts
+            on_hosts >>= len(self.hosts)
         return hit & self.downs
 
     def hosts_down(self, effects: int) -> list[str]:

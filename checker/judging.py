@@ -5,7 +5,7 @@ promise that it cannot concern.  Which those are, a promise says itself, by its 
 
 ==================  ===================================================================================================
 `EVERY_STATE`       it needs all of them
-`OF_LEADERS`        a host's first, those as LEADING, and the one after such a state: what others say is nothing to it
+`OF_LEADERS`        those as LEADING, and the host's next state, start or stop: what others say is nothing to it
 `OF_MEMORY`         a host's first since its last start or stop, and those whose epochs or vote differ from the one
                     before
 `OF_THE_WORLD`      those after which somebody else may lead, or which come when such a promise has to look at the time
@@ -21,12 +21,9 @@ from collections.abc import Callable, Sequence
 from checker.availability import Availability
 from checker.history import Op, Process
 from checker.promises.base import EVERY_STATE, OF_LEADERS, OF_MEMORY, OF_THE_WORLD, OfReports, Promise, of_reports
-from checker.vocabulary import EVERY, State
+from checker.vocabulary import EVERY, Started, State, Stopped
 
 Feed = Callable[[Op], None]
-
-RECENT_NS = 1_000_000_000
-"""A state that may be older than this, compared with the latest op, is handed to every promise about time."""
 
 
 class Judging:
@@ -36,8 +33,9 @@ class Judging:
         self.world = world
         self.promises = promises
         reported = [promise for promise in promises if of_reports(promise)]
+        others = [promise for promise in reported if promise.states != OF_LEADERS]
         self._feeds: dict[type, list[Feed]] = {
-            kind: [world.feed, *(promise.feed for promise in reported if kind in promise.takes)] for kind in EVERY
+            kind: [promise.feed for promise in others if kind in promise.takes] for kind in EVERY
         }
         self._every = _feeds(reported, EVERY_STATE)
         self._of_leaders = _feeds(reported, OF_LEADERS)
@@ -45,40 +43,42 @@ class Judging:
         self._of_the_world = _feeds(reported, OF_THE_WORLD)
         self._last: dict[Process, State] = {}
         """The last state of each host since it started or stopped."""
+        self._leaders: set[Process] = set()
+        """The hosts whose last `state`, `started` or `stopped` was a state as LEADING."""
 
     def feed(self, op: Op) -> None:
-        """Takes an op that is no `state`."""
-        self._last.pop(op.process, None)
-        for feed in self._feeds[type(op.value)]:
+        """Takes an op that is no `state`, after the world has."""
+        host, kind = op.process, type(op.value)
+        if host in self._last:
+            del self._last[host]
+        if host in self._leaders and (kind is Started or kind is Stopped):
+            self._leaders.remove(host)
+            for feed in self._of_leaders:
+                feed(op)
+        for feed in self._feeds[kind]:
             feed(op)
 
     def state(self, op: Op, state: State) -> None:
-        """Takes a `state`, whose value is given besides."""
-        world, host = self.world, op.process
-        before = world.revision + world.leaders_revision
-        world.feed_state(op, state)
+        """Takes a `state`, whose value is given besides, and hands it to the world first."""
+        if self.world.feed_state(op, state):
+            for feed in self._of_the_world:
+                feed(op)
         for feed in self._every:
             feed(op)
-        last = self._last.get(host)
-        self._last[host] = state
-        if last is None or state.role == "LEADING" or last.role == "LEADING":
+        host = op.process
+        if state.role == "LEADING" or host in self._leaders:
+            (self._leaders.add if state.role == "LEADING" else self._leaders.remove)(host)
             for feed in self._of_leaders:
                 feed(op)
+        last = self._last.get(host)
         if (
             last is None
             or state.accepted_epoch != last.accepted_epoch
             or state.current_epoch != last.current_epoch
             or state.granted != last.granted
         ):
+            self._last[host] = state
             for feed in self._of_memory:
-                feed(op)
-        if (
-            world.revision + world.leaders_revision != before
-            or world.now > world.look_after
-            or world.before is not None
-            or op.time - (op.time_error or 0) < world.now - RECENT_NS
-        ):
-            for feed in self._of_the_world:
                 feed(op)
 
 

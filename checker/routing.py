@@ -179,11 +179,14 @@ class Routing:
     def _add_group(self, group: str) -> None:
         """It is judged from the beginning of the run."""
         assert self.run is not None
+        assert self.world is not None
         world = Availability(self.run.of_group(group), self.knowledge_ends)
         promises = [promise(world) for promise in PROMISES if promise is not Durability]
         judging = self.judging[group] = Judging(world, promises)
         for op in self._common:
+            world.feed(op)
             judging.feed(op)
+        world.share(self.world.conditions)
 
     @property
     def worlds(self) -> list[Availability]:
@@ -203,9 +206,14 @@ class Routing:
             if type(value) is State:
                 judging[value.group].state(op, value)
             elif type(value) is OnDisk:
+                judging[value.group].world.feed(op)
                 judging[value.group].feed(op)
             else:
                 for group in judging.values():
+                    group.world.take_picture(op)
+                changed = judging[None].world.conditions.feed(op)
+                for group in judging.values():
+                    group.world.follow(op, changed)
                     group.feed(op)
                 if in_groups:
                     self._common.append(op)

@@ -1,8 +1,7 @@
 """What the servers last reported: who leads, and who follows whom.
 
 A state says whom a server *serves*: an established leader itself, a follower its leader, both in broadcast.  What it
-does not say differs from nothing (`agree`).  Because the time of a report has an error, a state is a `Spell`: it may
-have been current from the earliest time of its report to the latest time of what ended it.
+does not say differs from nothing (`agree`).
 """
 
 from __future__ import annotations
@@ -13,72 +12,8 @@ from checker.vocabulary import RunOp, State
 
 FOR_EVER = 1 << 62
 
-SPELLS_MAX = 200
-"""Maximum number of spells that are kept of a server.  Nothing is judged of the time of those before."""
-
 Serves = tuple[int | None, int | None]
 """The leader's sid and epoch."""
-
-
-class Spell:
-    """A state that a server served in, and the run times, in ns, within which it may have been current."""
-
-    def __init__(self, serves: Serves, leads: bool, since: int, since_op: int, heard: int) -> None:
-        self.serves = serves
-        self.leads = leads
-        self.since = since
-        self.since_op = since_op
-        """The index of the op that reported it."""
-        self.heard = heard
-        """The run time, in ns, that the history had reached by then.  It only rises from spell to spell."""
-        self.until = FOR_EVER
-        self.until_op: int | None = None
-        """The index of the op that ended it; None if none did yet."""
-
-
-class Together:
-    """A time, with both its ends in ns, in which some servers may have served one leader."""
-
-    def __init__(self, since: int, until: int, since_op: int, until_op: int | None) -> None:
-        self.since = since
-        self.until = until
-        self.since_op = since_op
-        """The index of the op that began it."""
-        self.until_op = until_op
-        """The index of the op that ended it; None if none did yet."""
-
-    def meet(self, other: Together) -> Together | None:
-        """The part of it that is in the other one, too."""
-        since, since_op = max((self.since, self.since_op), (other.since, other.since_op))
-        until, until_op = self.until, self.until_op
-        if other.until < until:
-            until, until_op = other.until, other.until_op
-        return Together(since, until, since_op, until_op) if since <= until else None
-
-
-def in_any(spells: Iterable[Spell]) -> list[Together]:
-    """The times in which a server may have been in one of these spells: in their order, and without overlaps."""
-    found: list[Together] = []
-    for spell in sorted(spells, key=lambda spell: (spell.since, spell.since_op)):
-        if not found or spell.since > found[-1].until:
-            found.append(Together(spell.since, spell.until, spell.since_op, spell.until_op))
-        elif spell.until > found[-1].until:
-            found[-1].until, found[-1].until_op = spell.until, spell.until_op
-    return found
-
-
-def in_both(some: list[Together], others: list[Together]) -> list[Together]:
-    """The times that are in both lists; each is in order and without overlaps, and so is the result."""
-    found, one, other = [], 0, 0
-    while one < len(some) and other < len(others):
-        both = some[one].meet(others[other])
-        if both is not None:
-            found.append(both)
-        if some[one].until < others[other].until:
-            one += 1
-        else:
-            other += 1
-    return found
 
 
 class Servers:
@@ -104,17 +39,18 @@ class Servers:
         """The index of the op that reported the state."""
         self.leaders_revision = 0
         """Rises when `serves` or `leading` changes."""
-        self._leading: list[str] | None = None
-        """The result of `leading`; None when it has to be found again."""
+        self.leading: list[str] = []
+        """The hosts that last reported to be an established leader.  Replaced, never changed."""
+        self.find_leading()
 
-    def leading(self) -> list[str]:
-        """The hosts that last reported to be an established leader."""
-        if self._leading is None:
-            self._leading = [h for h, state in self.states.items() if state is not None and state.is_established]
-        return self._leading
+    def find_leading(self) -> None:
+        self.leading = [host for host, state in self.states.items() if state is not None and state.established]
 
     def leader_of(self, group: Iterable[str]) -> str | None:
         """The leader in the group, established as far as is known, whom all others of the group follow; or None."""
+        for host in group:
+            if self.serves[host] is None:
+                return None
         for host in group:
             state = self.states[host]
             if state is not None and state.role == "LEADING":

@@ -10,8 +10,6 @@ when partition f1 ended, TCP had backed off: its next tries were up to 17.7 s aw
 
 from __future__ import annotations
 
-from typing import Any
-
 from checker.history.op import Op
 
 NOTES_MAX = 20
@@ -30,7 +28,10 @@ class Silence:
             return
         longest: dict[str, int] = {}
         for shown in evidence.values():
-            for peer, left_ms in _mapping(shown, "silent_ms").items():
+            silent = shown.get("silent_ms") if type(shown) is dict else None
+            if not isinstance(silent, dict):
+                continue
+            for peer, left_ms in silent.items():
                 port = str(peer).rpartition(":")[2]
                 if type(left_ms) is int and (port in longest or len(longest) < PORTS_MAX):
                     longest[port] = max(left_ms, longest.get(port, 0))
@@ -40,8 +41,3 @@ class Silence:
                 f"when {op.f} {op.value.get('fault')} ended, TCP had backed off: its next tries were up to "
                 f"{waits.replace(' s on', ' s away on', 1)}"
             )
-
-
-def _mapping(shown: Any, name: str) -> dict[Any, Any]:
-    found = shown.get(name) if isinstance(shown, dict) else None
-    return found if isinstance(found, dict) else {}

@@ -64,9 +64,9 @@ def _invalid(broken: Sequence[Result]) -> str:
 def notes(history: History, world: Availability, unknown_f: Mapping[str, int]) -> list[str]:
     """What was found odd and breaks no promise."""
     found = list(history.notes)
-    for host, index in world.stopped_by_themselves:
+    for host, index in world.conditions.stopped_by_themselves:
         found.append(f"{host} stopped though no fault had it down (op {index})")
-    found += world.starvation.notes(world.now)
+    found += world.conditions.starvation.notes(world.now)
     for f, count in unknown_f.items():
         if f not in FOR_REPORTS:
             found.append(f"{counted(count, 'op')} with f {f!r}, which no checker knows")

@@ -14,9 +14,9 @@ from typing import Any
 import msgspec
 
 from checker import groups, summary, systems, vacuity
+from checker.decoding import Decoding
 from checker.groups import combine
 from checker.history import History, HistoryError, Op, read
-from checker.history.op import decoder_for
 from checker.names import PromiseNames
 from checker.promises.base import Result, Valid, Violation, seconds
 from checker.reported_errors import ReportedError
@@ -78,13 +78,14 @@ def check(path: str | Path) -> Verdict:
         why = f"cannot be read: {error.strerror}; give a file, which can be read more than once"
         raise HistoryError(history.path, None, why) from None
     for ops in history.chunks():
+        began = routing.run is not None
         try:
             routing.feed(ops)
         except ValueProblem as problem:
             raise HistoryError(history.path, history.line_of(routing.at), str(problem)) from None
         del ops  # while they are in the processor's cache
-        if routing.run is not None:
-            history.decoder = decoder_for(tuple(routing.run.ensemble))
+        if not began and routing.run is not None:
+            history.decode_lines = Decoding(routing.run).decode_lines
     if routing.run is None:
         raise HistoryError(history.path, None, "there is no op in it")
     return conclude(routing, history, history)

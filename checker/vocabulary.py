@@ -146,6 +146,25 @@ class GroupOp(msgspec.Struct):
     members: list[str]
 
 
+class CastVote(msgspec.Struct, gc=False):
+    """What a leader says of one vote for it.  A field that is not as expected says nothing."""
+
+    leader: Any = None
+    round: Any = None
+    state: Any = None
+
+
+class Proof(msgspec.Struct, gc=False):
+    """The `evidence` of a leader.  Sids are a list, or the keys of an object."""
+
+    votes: list[int] | dict[int, CastVote] | None = None
+    epoch_acks: list[int] | dict[int, Any] | None = None
+    """By sid: its current epoch and last zxid."""
+    newleader_acks: list[int] | dict[int, Any] | None = None
+    own: Any = None
+    """Its own current epoch and last zxid when it was elected."""
+
+
 class State(msgspec.Struct, gc=False):
     """f `state`: a server's state after a transition.  Null: the system does not report it."""
 
@@ -161,7 +180,7 @@ class State(msgspec.Struct, gc=False):
     epoch: Count | None = None
     established: bool | None = None
     granted: Granted | None = None
-    evidence: dict[str, Any] | None = None
+    evidence: Proof | None = None
     """A leader's; that of other servers is dropped, since ops that wait for their order fill the memory."""
 
     @property

@@ -24,9 +24,8 @@ One object a line, UTF-8; every line ends with a newline.  `docs/history.md` des
 
 from __future__ import annotations
 
-import functools
 import json
-from typing import Annotated, Any, Literal, cast
+from typing import Annotated, Any, Literal
 
 import msgspec
 
@@ -91,20 +90,6 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True, forbid_unknown_fields=Tru
 
 
 decoder = msgspec.json.Decoder(Op)
-
-
-@functools.lru_cache(maxsize=100)
-def decoder_for(hosts: tuple[str, ...]) -> msgspec.json.Decoder[Op]:
-    """Decodes ops whose `server`, if they have one, is one of `hosts`, and refuses others.
-
-    A name is then the one text that is there already, with its hash, which saves a twentieth of the time of a check.
-    """
-    of_run = msgspec.defstruct(
-        "OpOfRun", [("server", Literal[(None, *hosts)], None)], bases=(Op,), gc=False, omit_defaults=True
-    )
-    return cast("msgspec.json.Decoder[Op]", msgspec.json.Decoder(of_run))
-
-
 _any_decoder = msgspec.json.Decoder(dict[str, Any])
 _encoder = msgspec.json.Encoder()
 _known = frozenset(f.encode_name for f in msgspec.structs.fields(Op))

@@ -44,63 +44,70 @@ class Ordered:
         self.ops_max = ops_max
         self.late: dict[int, Process] = {}
         """The first hundred ops that were not given out in their order, by index, and whose they are."""
-        self._held: list[tuple[int, int, Op]] = []
-        """Sorted from `_first` on.  Ops come nearly in their order, so a new one belongs at the end or close to it."""
+        self._held: list[Op] = []
+        """Sorted.  Ops come nearly in their order, so a new one belongs at the end or close to it."""
+        self._keys: list[int] = []
+        """The time, in ns, by which each of them is sorted."""
         self._first = 0
         """Those before it were given out: to drop them one by one would move all others each time."""
         self._ready: list[Op] = []
         self._now = -(1 << 62)
         self._given = -(1 << 62)
         self._last: dict[Process, tuple[int, int]] = {}
+        """The greatest `host_time` of each process, and the key of that op."""
         self._given_last: dict[Process, int] = {}
         """The greatest `host_time` of each process that was given out."""
 
     def push(self, op: Op) -> None:
-        key = op.time
-        host_time = op.host_time
+        """Takes the next op of the file."""
+        key, host_time, keys = op.time, op.host_time, self._keys
         if host_time is not None:
             last = self._last.get(op.process)
             if last is None or host_time >= last[0]:
                 if last is not None and key < last[1]:
                     key = last[1]
                 self._last[op.process] = (host_time, key)
-        held = self._held
-        if key > self._now:
+        if key >= self._now:
             self._now = key
-            held.append((key, op.index, op))
+            keys.append(key)
+            self._held.append(op)
         else:
+            if key < self._now - self.window_ns:
+                self._give_old()  # so that it does not matter how often `pop_ready` is called
             if key < self._given:
                 self._note_late(op)
-            bisect.insort(held, (key, op.index, op), self._first)
-        if held[self._first][0] < self._now - self.window_ns or len(held) - self._first > self.ops_max:
+            place = bisect.bisect_right(keys, key, self._first)
+            keys.insert(place, key)
+            self._held.insert(place, op)
+        if len(keys) - self._first > self.ops_max:
             self._give_old()
-
-    def _give_old(self) -> None:
-        held, first, limit = self._held, self._first, self._now - self.window_ns
-        while held[first][0] < limit or len(held) - first > self.ops_max:
-            first += 1
-        self._given = max(self._given, held[first - 1][0])
-        self._give(held[self._first : first])
-        if first > TOGETHER:
-            del held[:first]
-            first = 0
-        self._first = first
 
     def pop_ready(self) -> list[Op]:
         """The ops that are old enough for nothing to come before them any more."""
+        self._give_old()
         ready, self._ready = self._ready, []
         return ready
 
     def pop_all(self) -> list[Op]:
-        self._give(self._held[self._first :])
-        self._held.clear()
-        self._first = 0
+        self._give(len(self._keys))
         return self.pop_ready()
 
-    def _give(self, held: list[tuple[int, int, Op]]) -> None:
-        last = self._given_last
-        for _, _, op in held:
-            self._ready.append(op)
+    def _give_old(self) -> None:
+        old = bisect.bisect_left(self._keys, self._now - self.window_ns, self._first)
+        self._give(max(old, len(self._keys) - self.ops_max))
+
+    def _give(self, end: int) -> None:
+        """Gives out the ops before this place."""
+        if end == self._first:
+            return
+        ops, last = self._held[self._first : end], self._given_last
+        self._ready += ops
+        self._given = max(self._given, self._keys[end - 1])
+        self._first = end
+        if end > TOGETHER:
+            del self._held[:end], self._keys[:end]
+            self._first = 0
+        for op in ops:
             host_time = op.host_time
             if host_time is not None:
                 if host_time >= last.get(op.process, host_time):

@@ -19,7 +19,7 @@ import os
 import stat
 import zlib
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, cast
 
@@ -115,7 +115,7 @@ class History(Iterable[Op]):
         """The last line was cut, and left out."""
         self.missing = 0
         """How many indexes are missing."""
-        self.decoder = decoder
+        self.decode_lines: Callable[[bytes], list[Op]] = decoder.decode_lines
         """Tried first on all that is read.  What it refuses is read as any op."""
 
     def __iter__(self) -> Iterator[Op]:
@@ -127,7 +127,7 @@ class History(Iterable[Op]):
         self.notes, self.cut, self.missing = [], False, 0
         with self.open() as file:
             line, after, tail = 1, -1, b""
-            while chunk := self._read(file):
+            while chunk := self._read(file, _CHUNK_BYTES):
                 end = chunk.rfind(b"\n") + 1
                 if not end:
                     tail += chunk
@@ -155,7 +155,7 @@ class History(Iterable[Op]):
             raise HistoryError(self.path, None, f"cannot be read: {error.strerror}") from None
         return cast(IO[bytes], _Packed(file)) if self.path.suffix == ".gz" else file
 
-    def _read(self, file: IO[bytes], size: int = _CHUNK_BYTES) -> bytes:
+    def _read(self, file: IO[bytes], size: int) -> bytes:
         try:
             return file.read(size)
         except (gzip.BadGzipFile, EOFError, zlib.error):
@@ -194,7 +194,7 @@ class History(Iterable[Op]):
 
     def _decode(self, whole: bytes, first_line: int) -> list[Op]:
         try:
-            ops = self.decoder.decode_lines(whole)
+            ops = self.decode_lines(whole)
             # decode_lines passes over blank lines.  To count them this way takes half as long as `whole.count(b"\n")`.
             if len(ops) == len(whole) - len(whole.replace(b"\n", b"")):
                 return ops

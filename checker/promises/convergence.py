@@ -47,7 +47,7 @@ from checker.availability import Availability
 from checker.history import Op
 from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Result, Violations, seconds
 from checker.servers import FOR_EVER, Servers
-from checker.vocabulary import EVERY, FaultOp, RunOp, Started, State, Stopped
+from checker.vocabulary import EVERY, RunOp, Started, State, Stopped
 
 ACTS = ("majority", "everyone")
 
@@ -115,15 +115,15 @@ class Convergence:
         """The acts of the end in which a majority was seen converged after the act's faults held."""
         self.blurred: int | None = None
         """The index of a report that may tell of a time more than `SETTLED_NS` before."""
-        self._revision = -1
+        self._majority: frozenset[str] | None = None
         self._leaders_revision = -1
         self._converged = False
         """Whether the majority had converged at `_leaders_revision`."""
 
     def feed(self, op: Op) -> None:
         world = self.world
-        if op.type == "invoke" and type(op.value) is FaultOp and op.value.step == "start":
-            self.shown.discard(str(world.phase))
+        if self.shown and op.type == "invoke" and op.value.step == "start":
+            self.shown.discard(str(world.conditions.phase))
         if (
             world.now - op.time + (op.time_error or 0) > SETTLED_NS
             and isinstance(op.value, State | Started | Stopped)
@@ -134,8 +134,7 @@ class Convergence:
             if self.window is not None and len(self.window.pictures) < VIOLATIONS_MAX:
                 self.window.pictures.append(Picture(op.time, *world.before))
             world.before = None
-        if self._revision != world.revision:
-            self._revision = world.revision
+        if self._majority is not world.majority:
             self._open_or_close(op)
         if world.now > world.look_after:
             world.look_after = world.now + SETTLED_NS
@@ -152,18 +151,14 @@ class Convergence:
             elif before or opened:
                 since = window.without_since if opened else op.latest
                 world.picture_due = since + self.bound_ns
-        if (
-            self._converged
-            and not world.under_way
-            and (
-                world.phase == "majority"
-                or (world.phase == "everyone" and len(window.majority) == len(world.voters) and world.without_effects())
-            )
-        ):
-            self.shown.add(world.phase)
+        conditions = world.conditions
+        if self._converged and conditions.phase in ACTS and not conditions.under_way:
+            whole = len(window.majority) == len(world.voters) and not conditions.possible
+            if whole or conditions.phase == "majority":
+                self.shown.add(str(conditions.phase))
 
     def _open_or_close(self, op: Op) -> None:
-        majority = self.world.majority()
+        self._majority = majority = self.world.majority
         if self.window is not None and self.window.majority != majority:
             self._close(op.earliest, op.index)
         if self.window is None and majority is not None:
@@ -187,18 +182,19 @@ class Convergence:
         if self.window is not None:
             self._account(self.window, time)
         waiting = [*self.closed, *([self.window] if self.window is not None else [])]
-        self.world.forget(min([time, *(window.without_since for window in waiting)]))
+        self.world.spells.forget(min([time, *(window.without_since for window in waiting)]))
 
     def _account(self, window: Window, until: int) -> None:
         """Judges the stretches without a leader that ended before this time, in ns."""
-        window.without_since = max(window.without_since, self.world.spells_lost_until)
-        for time in self.world.may_have_converged(window.majority, window.without_since, until):
+        spells = self.world.spells
+        window.without_since = max(window.without_since, spells.lost_until)
+        for began, began_op, ended, ended_op in spells.may_have_converged(window.majority, window.without_since, until):
             window.ever = True
-            self._judge(window, time.since, time.since_op, "until they had one")
-            if min(time.until, until) >= window.without_since:
-                window.without_since = min(time.until, until)
-                if time.until <= until and time.until_op is not None:
-                    window.without_op = time.until_op
+            self._judge(window, began, began_op, "until they had one")
+            if min(ended, until) >= window.without_since:
+                window.without_since = min(ended, until)
+                if ended <= until and ended_op is not None:
+                    window.without_op = ended_op
 
     def _conclude(self, window: Window) -> None:
         """Judges a window that is over."""
@@ -265,13 +261,13 @@ class Convergence:
         return self.violations.result(stats, reasons)
 
     def _starved_in(self, act: str) -> str:
-        hosts = self.world.starvation.within(act)
+        hosts = self.world.conditions.starvation.within(act)
         return f" ({', '.join(hosts)} did not get the processor then)" if hosts else ""
 
 
 def _why(servers: Servers, members: list[str], faults: list[dict[str, Any]]) -> str:
     """What the members were doing when the bound ran out, and which faults were on those outside whom they followed."""
-    leaders = [host for host in servers.leading() if host in members]
+    leaders = [host for host in servers.leading if host in members]
     if len(leaders) == 1:
         apart = [host for host in members if host != leaders[0] and not servers.follows(host, leaders[0])]
         return f"{servers.describe(leaders[0])}, but {', '.join(apart)} did not follow it ({servers.doing(apart)})"

@@ -28,14 +28,15 @@ a host.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 from checker.availability import Availability
 from checker.history import Op, Process
 from checker.promises.base import OF_LEADERS, Result, Violations
-from checker.promises.leadership import Leadership, Leaderships, sids_of
+from checker.promises.leadership import Leadership, Leaderships
 from checker.servers import FOR_EVER
-from checker.vocabulary import Started, State, Stopped
+from checker.vocabulary import CastVote, Started, State, Stopped
 
 NEEDED = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLEADER acks"}
 
@@ -47,7 +48,7 @@ STRANGERS_MAX = 100
 
 
 class EvidenceShown:
-    """What a leadership has shown of one kind."""
+    """What a leadership has shown of one kind, while that is no quorum."""
 
     def __init__(self, op: Op, faults: list[dict[str, Any]]) -> None:
         self.sids: set[int] = set()
@@ -59,6 +60,8 @@ class _ShowingLeadership(Leadership):
     def __init__(self) -> None:
         super().__init__()
         self.shown: dict[str, EvidenceShown] = {}
+        self.proven: set[str] = set()
+        """The kinds of which it has shown a quorum."""
         self.elected_before = False
         """It showed votes before it was established."""
         self.claims: dict[str, Op] = {}
@@ -91,33 +94,41 @@ class Evidence:
             leadership.claims.setdefault("epoch_acks", op)
             if state.phase == "broadcast":
                 leadership.claims.setdefault("newleader_acks", op)
-        if not state.evidence:
+        proof = state.evidence
+        if proof is None:
             return
-        for kind in NEEDED:
-            given = state.evidence.get(kind)
-            if given is None or (kind == "votes" and leadership.elected_before and leadership.established is not None):
-                continue
-            if kind == "votes" and isinstance(given, dict):
+        votes = proof.votes
+        if votes is not None and not (leadership.elected_before and leadership.established is not None):
+            leadership.elected_before = leadership.established is None
+            if isinstance(votes, dict):
                 sid = self.world.run.sid(str(host))
-                given = {voter: vote for voter, vote in given.items() if _is_for(vote, sid, state)}
-            if kind not in leadership.shown:
-                leadership.shown[kind] = EvidenceShown(op, self.world.faults_now())
-                if kind == "votes" and leadership.established is None:
-                    leadership.elected_before = True
-            shown = leadership.shown[kind]
-            new = [sid for sid in sids_of(given) if sid not in shown.sids]
-            voters = self.world.quorums.voters
-            if new and not self.world.quorums.of(shown.sids):
-                shown.last, shown.time, shown.faults = op.index, op.time, self.world.faults_now()
-            room = STRANGERS_MAX - len(shown.sids - voters)
-            shown.sids.update(voters.intersection(new), [sid for sid in new if sid not in voters][:room])
+                votes = [voter for voter, vote in votes.items() if _is_for(vote, sid, state)]
+            self._show(op, leadership, "votes", votes)
+        if proof.epoch_acks is not None:
+            self._show(op, leadership, "epoch_acks", proof.epoch_acks)
+        if proof.newleader_acks is not None:
+            self._show(op, leadership, "newleader_acks", proof.newleader_acks)
+
+    def _show(self, op: Op, leadership: _ShowingLeadership, kind: str, sids: Collection[int]) -> None:
+        if kind in leadership.proven:
+            return
+        quorums, shown = self.world.quorums, leadership.shown.get(kind)
+        if quorums.of(sids if shown is None else shown.sids.union(sids)):
+            leadership.proven.add(kind)
+            return
+        if shown is None:
+            shown = leadership.shown[kind] = EvidenceShown(op, self.world.faults_now())
+        if new := set(sids) - shown.sids:
+            shown.last, shown.time, shown.faults = op.index, op.time, self.world.faults_now()
+            room = STRANGERS_MAX - len(shown.sids - quorums.voters)
+            shown.sids.update(new & quorums.voters, sorted(new - quorums.voters)[:room])
 
     def _end(self, host: Process, leadership: _ShowingLeadership, ended: bool = True) -> None:
         """Judges a leadership that is over, or (not `ended`) lasts when the history ends."""
-        quorums, claims, shown = self.world.quorums, leadership.claims, leadership.shown
+        claims, shown = leadership.claims, leadership.shown
         self.judged += bool(claims)
         due = list(claims) if claims or not ended or "votes" not in shown else ["votes"]
-        lacking = [kind for kind in due if kind not in shown or not quorums.of(shown[kind].sids)]
+        lacking = [kind for kind in due if kind not in leadership.proven]
         if not lacking:
             return
         early = [] if ended else [kind for kind in lacking if claims[kind].latest > self._known_until()]
@@ -160,13 +171,11 @@ class Evidence:
         return self.violations.result({"leaderships": self.judged}, reasons)
 
 
-def _is_for(vote: Any, sid: int, state: State) -> bool:
+def _is_for(vote: CastVote, sid: int, state: State) -> bool:
     """Whether this vote is for the leader `sid` in its round, as far as it says."""
-    if not isinstance(vote, dict):
-        return True
-    leader, cast = vote.get("leader"), vote.get("round")
+    leader, cast = vote.leader, vote.round
     if leader is not None and str(leader) != str(sid):  # a sid may stand in quotes
         return False
-    if type(cast) is not int or state.round is None or vote.get("state") in ("FOLLOWING", "LEADING"):
+    if type(cast) is not int or state.round is None or vote.state in ("FOLLOWING", "LEADING"):
         return True
     return cast >= state.round

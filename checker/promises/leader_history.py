@@ -28,8 +28,8 @@ from typing import Any
 from checker.availability import Availability
 from checker.history import Op
 from checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Result, Violations
-from checker.promises.leadership import Leadership, Leaderships, sids_of
-from checker.vocabulary import Started, State, Stopped
+from checker.promises.leadership import Leadership, Leaderships
+from checker.vocabulary import Proof, Started, State, Stopped
 
 
 class _ComparedLeadership(Leadership):
@@ -59,9 +59,10 @@ class LeaderHistory:
         _, leadership = self.leaderships.take(op)
         if leadership is None:
             return
-        evidence = op.value.evidence or {}
-        leadership.shows_acks = leadership.shows_acks or "epoch_acks" in evidence
-        self._compare(op, evidence, leadership)
+        proof = op.value.evidence
+        if proof is not None and proof.epoch_acks is not None:
+            leadership.shows_acks = True
+            self._compare(op, proof, leadership)
         if leadership.established is not None:
             self.leaders += leadership.shows_acks
             if leadership.compared:
@@ -72,19 +73,18 @@ class LeaderHistory:
                 self.violations.add(message, ops, [host, *better] if by_itself else [host], faults, shown.time)
             leadership.worse.clear()
 
-    def _compare(self, op: Op, evidence: dict[str, Any], leadership: _ComparedLeadership) -> None:
-        own, acks = _pair(evidence.get("own")), evidence.get("epoch_acks")
+    def _compare(self, op: Op, proof: Proof, leadership: _ComparedLeadership) -> None:
+        own, acks = _pair(proof.own), proof.epoch_acks
         if own is None or not isinstance(acks, dict):
             return
         host = str(op.process)
         leadership.compared = True
-        pairs = {sid: _pair(acks.get(str(sid))) for sid in sids_of(acks)}
-        if not self.world.quorums.of(pairs):
-            return  # `evidence` says so
-        not_better = {sid for sid, pair in pairs.items() if pair is None or pair <= own}
-        if self.world.quorums.of(not_better | {self.world.run.sid(host)}):
+        ahead = {sid: pair for sid, ack in acks.items() if (pair := _pair(ack)) is not None and pair > own}
+        if not ahead or not self.world.quorums.of(acks):  # too few acks are for `evidence`
             return
-        better = {self.world.run.host(sid): pair for sid, pair in pairs.items() if pair is not None and pair > own}
+        if self.world.quorums.of(acks.keys() - ahead.keys() | {self.world.run.sid(host)}):
+            return
+        better = {self.world.run.host(sid): ahead[sid] for sid in sorted(ahead)}
         names = ", ".join(f"{name} ({epoch}, 0x{zxid:x})" for name, (epoch, zxid) in better.items())
         epoch = f" epoch {leadership.epoch}" if leadership.epoch is not None else ""
         message = (

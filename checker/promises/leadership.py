@@ -10,7 +10,7 @@ that leaves its epoch out belongs to the leadership under way.
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from checker.history import Op, Process
 from checker.vocabulary import State
@@ -44,7 +44,7 @@ class Leaderships(Generic[L]):
                 del self.under_way[host]
             return before, None
         ended, now = None, before
-        if now is not None and None not in (now.epoch, state.epoch) and now.epoch != state.epoch:
+        if now is not None and now.epoch != state.epoch and None not in (now.epoch, state.epoch):
             ended, now = now, None
         if now is None:
             now = self.under_way[host] = self.kind()
@@ -53,8 +53,3 @@ class Leaderships(Generic[L]):
         if state.established and now.established is None:
             now.established = op
         return ended, now
-
-
-def sids_of(shown: Any) -> list[int]:
-    """The distinct sids that evidence names, in a list or as keys of an object (the vocabulary lets in no other)."""
-    return sorted({int(sid) for sid in shown}) if isinstance(shown, list | dict) else []

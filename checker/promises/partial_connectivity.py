@@ -43,7 +43,7 @@ class PartialConnectivity:
     def feed(self, op: Op) -> None:
         if self._revision != self.world.revision:
             self._revision = self.world.revision
-            self._partial = self._is_partial()
+            self._partial = self.world.majority is None and self.world.connected_quorum()
         if not self._partial:
             if self.since is not None:
                 self._close(op.time)
@@ -59,15 +59,11 @@ class PartialConnectivity:
         elif self.empty_since is None:
             self.empty_since = op.time
 
-    def _is_partial(self) -> bool:
-        world = self.world
-        return not world.in_doubt() and world.all_known() and world.majority() is None and world.connected_quorum()
-
     def _look_for_leader(self) -> bool:
         world = self.world
         return any(
             world.quorums.of(world.sids([voter for voter in world.voters if world.follows(voter, leader)]))
-            for leader in world.leading()
+            for leader in world.leading
         )
 
     def _fill(self, now: int) -> None:

@@ -62,19 +62,20 @@ class SteppingDown:
         self.bound_ns = bound_ns(world.run)
         self.violations = Violations(self.name)
         self.lost: dict[str, Loss] = {}
-        self._seen: tuple[int, list[str]] = (-1, [])
-        """The world's revision, and the leaders, when last no leader had lost its quorum."""
+        self._leading: list[str] = []
+        self._revision = -1
         self.losses = 0
         self.longest_ns = 0
 
     def feed(self, op: Op) -> None:
         world = self.world
-        leading = world.leading()
-        if not self.lost:
-            revision, seen = self._seen
-            if not leading or (revision == world.revision and seen is leading):
-                return
-        lost = [host for host in leading if world.fit(host) and not world.may_have_quorum(host)]
+        leading = world.leading
+        if not (leading or self.lost) or (leading is self._leading and world.revision == self._revision):
+            return
+        self._leading, self._revision = leading, world.revision
+        lost = [host for host in leading if not world.may_have_quorum(host) and world.fit(host)]
+        if not (lost or self.lost):
+            return
         for host in list(self.lost):
             if host not in lost:
                 self._judge(host, op.earliest, op.index)
@@ -83,7 +84,6 @@ class SteppingDown:
             if host not in self.lost:
                 self.losses += 1
                 self.lost[host] = Loss(world, host, op)
-        self._seen = (world.revision, leading)
 
     def _judge(self, host: str, now: int, op_index: int | None) -> None:
         loss = self.lost[host]

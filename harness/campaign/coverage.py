@@ -235,7 +235,7 @@ class _Reading:
         """Where the leader is when these links are cut."""
         world = self.world
         assert world is not None
-        leading = world.leading()
+        leading = world.leading
         if not leading:
             return "nobody leads"
         leader = max(leading, key=lambda host: getattr(world.states[host], "epoch", 0) or 0)
@@ -307,10 +307,10 @@ class _Reading:
     def _elect(self, op: Op) -> None:
         world = self.world
         assert world is not None
-        majority = world.majority()
+        majority = world.majority
         led = majority is not None and any(
             leader in majority and world.quorums.of(world.sids([v for v in majority if world.follows(v, leader)]))
-            for leader in world.leading()
+            for leader in world.leading
         )
         if majority is not None and not led:
             if self._without is None:

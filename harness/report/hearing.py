@@ -85,7 +85,7 @@ class _KnownServer:
             if host in self._place and runs is not None and runs != self._running.get(host):
                 self._running[host] = runs
                 self._runs.append((at, self._place[host], int(runs)))
-        majority = world.majority()
+        majority = world.majority
         members = None if majority is None else sorted(self._place[host] for host in majority if host in self._place)
         if members != (self._majorities[-1][1] if self._majorities else None):
             self._majorities.append((at, members))

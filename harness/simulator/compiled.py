@@ -35,7 +35,7 @@ MODULES = (
     *(f"node.wire.{name}" for name in ("jute", "packets")),
     *(f"node.agent.{name}" for name in ("four_letter_words", "links", "storage", "traffic")),
     *(f"checker.{name}" for name in ("availability", "conversion", "effects", "judging", "quorums", "routing")),
-    *(f"checker.{name}" for name in ("history.ordering", "servers", "silence")),
+    *(f"checker.{name}" for name in ("conditions", "electorate", "history.ordering", "servers", "silence", "spells")),
     *(f"checker.promises.{name}" for name in ("convergence", "durability", "epochs", "evidence", "leadership")),
     *(
         f"checker.promises.{name}"

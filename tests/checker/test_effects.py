@@ -41,7 +41,8 @@ def test_sets_of_effects_are_what_sets_of_words_are(a: frozenset[Atom], b: froze
     assert effects.atoms(x & ~y) == a - b
     assert set(effects.hosts_down(x)) == {atom[1] for atom in a if atom[0] == "down"}
     assert set(effects.hosts_down(effects.paused(x))) == {atom[1] for atom in a if atom[0] == "paused"}
-    assert set(effects.hosts_down(effects.unfit(x))) == {atom[1] for atom in a if atom[0] in ON_HOSTS}
+    hit = {host for host in HOSTS for atom in a if atom[0] == "unknown" or (atom[0] in ON_HOSTS and atom[1] == host)}
+    assert set(effects.hosts_down(effects.unfit(x))) == hit
     for name in HOSTS:
         about = {atom for atom in a if atom[0] != "unknown" and atom[1] == name}
         assert effects.atoms(x & effects.about(name)) == about
@@ -63,7 +64,7 @@ def test_the_world_tells_its_effects_in_words() -> None:
         RunOp({name: ServerEntry(sid) for sid, name in enumerate(HOSTS, 1)}, EnsembleSettings(100, 5, 2))
     )
     for effect, words in (({"paused": ["n2"]}, {("paused", "n2")}), ({}, set())):
-        world._possible = world._sure = world.effects.of([effect])
+        world.conditions.possible = world.conditions.sure = world.effects.of([effect])
         assert world.possible == world.sure == words
 
 

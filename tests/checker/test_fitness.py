@@ -46,7 +46,7 @@ class Told:
 
     @property
     def majority(self) -> str | None:
-        majority = self.world.majority()
+        majority = self.world.majority
         return None if majority is None else " ".join(sorted(majority))
 
 
@@ -291,7 +291,7 @@ def test_a_server_that_cannot_say_that_it_started_is_up_when_its_last_kill_is_ov
     told.fault("ok", "stop", [], "f2")
     told("n1", "info", "state", {"role": "LOOKING"})
     assert told.majority == "n1 n2 n3"
-    assert told.world.stopped_by_themselves == []
+    assert told.world.conditions.stopped_by_themselves == []
 
 
 def test_a_server_is_fit_from_its_first_report_not_from_its_start() -> None:

@@ -67,7 +67,7 @@ def test_states_that_no_verdict_needs_any_more_are_forgotten() -> None:
         routing.feed(ops[begin : begin + 1000])
         routing.pass_on()
         assert routing.world is not None
-        kept.append(max(len(spells) for spells in routing.world.spells.values()))
+        kept.append(max(len(spells) for spells in routing.world.spells.kept.values()))
     assert max(kept) <= 2 * 240 // 10
 
 
@@ -82,7 +82,7 @@ def test_of_the_time_of_states_that_were_not_kept_nothing_is_judged(
             story.state(host, at=1.0 + n)
     story.end(at=11.0)
     assert violations(story, "convergence", tmp_path) == []
-    monkeypatch.setattr("checker.availability.SPELLS_MAX", 3)
+    monkeypatch.setattr("checker.spells.SPELLS_MAX", 3)
     assert violations(story, "convergence", tmp_path) == []
 
 

@@ -21,12 +21,13 @@ import checker.promises.stepping_down
 import checker.promises.stored
 import checker.promises.unique_leader
 import checker.promises.votes
+import checker.spells
 from checker import names
 from checker.groups import combine
 from checker.history import HistoryError, read
 from checker.promises.base import VIOLATIONS_MAX, Valid
 from checker.routing import Routing
-from checker.servers import FOR_EVER, Together
+from checker.servers import FOR_EVER
 from checker.vacuity import knowledge_ends
 from checker.verdict import Verdict, check, conclude
 from tests.checker.story import Story, cut, good
@@ -230,9 +231,9 @@ RULES: dict[str, tuple[Any, str, Any]] = {
     "bad-majority-without-a-leader": (checker.promises.convergence.Convergence, "_judge", nothing),
     "bad-majority-without-a-leader-while-a-fault-waits": (checker.promises.convergence.Convergence, "_judge", nothing),
     "bad-one-server-never-joins": (
-        checker.availability.Availability,
+        checker.spells.Spells,
         "may_have_converged",
-        lambda _, members, since, until: [Together(since, FOR_EVER, 0, None)],
+        lambda _, members, since, until: [(since, 0, FOR_EVER, None)],
     ),
     "bad-throne-empties-without-a-fault": (checker.promises.convergence.Convergence, "_judge", nothing),
     "bad-leader-without-quorum-stays": (checker.availability.Availability, "may_have_quorum", lambda *_: True),
@@ -246,9 +247,9 @@ RULES: dict[str, tuple[Any, str, Any]] = {
     "bad-value-once-read-lost": (checker.promises.durability.Durability, "_read", nothing),
     "bad-value-from-nowhere": (checker.promises.durability.Durability, "_phantom", nothing),
     "bad-leader-behind-its-quorum": (checker.promises.leader_history, "_pair", nothing),
-    "bad-votes-of-no-quorum": (checker.promises.evidence, "sids_of", lambda shown: [1, 2, 3]),
-    "bad-newleader-acks-of-no-quorum": (checker.promises.evidence, "sids_of", lambda shown: [1, 2, 3]),
-    "bad-quorum-of-half": (checker.promises.evidence, "sids_of", lambda shown: [1, 2, 3]),
+    "bad-votes-of-no-quorum": (checker.promises.evidence.Evidence, "_too_few", nothing),
+    "bad-newleader-acks-of-no-quorum": (checker.promises.evidence.Evidence, "_too_few", nothing),
+    "bad-quorum-of-half": (checker.promises.evidence.Evidence, "_too_few", nothing),
     "bad-evidence-never-shown": (checker.promises.evidence.Evidence, "_end", nothing),
 }
 

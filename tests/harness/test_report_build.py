@@ -339,7 +339,7 @@ def test_who_hears_whom_and_the_majority_are_at_every_instant_what_the_checkers_
         }
         assert shown == dict.fromkeys(world.possible, 1) | dict.fromkeys(world.sure, 2)
         majority = [m for t, m in columns["majority"] if t <= world.now // 1000]
-        owed = world.majority()
+        owed = world.majority
         assert (majority[-1] if majority else None) == (None if owed is None else sorted(map(hosts.index, owed)))
     assert compared > 1
 

@@ -170,7 +170,7 @@ class _RoundsReader:
         if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
             self._close(op.time)
             target = next(iter(raw.get("targets") or ()), None)
-            leader = target if target in self._world.leading() else self._leader or target
+            leader = target if target in self._world.leading else self._leader or target
             self._open = _Open(str(raw.get("shape") or op.f), str(raw.get("fault")), op.time, leader)
         elif type(value) is Phase and value.phase == "majority":
             self._close(op.time)
@@ -186,7 +186,7 @@ class _RoundsReader:
 
     def _look(self, round_: _Open, op: Op, raw: dict[str, Any]) -> None:
         """What the op means for the round."""
-        round_.starved |= self._world.starvation.now != 0
+        round_.starved |= self._world.conditions.starvation.now != 0
         if type(op.value) is FaultOp:
             if op.value.step == "stop" and op.type != "invoke":
                 round_.over_at = op.time
@@ -195,7 +195,7 @@ class _RoundsReader:
                 round_.began = min((raw.get("began") or {}).values(), default=round_.began)
                 if not self._serves(round_.leader):
                     round_.lose(round_.began)
-        elif op.process == round_.leader and round_.leader not in self._world.leading():
+        elif op.process == round_.leader and round_.leader not in self._world.leading:
             round_.lose(op.time)
 
     def _serves(self, leader: str) -> bool:
@@ -219,7 +219,7 @@ class _RoundsReader:
         round_, self._open = self._open, None
         if round_ is None:
             return
-        if not round_.elected and round_.over_at is not None and round_.leader in self._world.leading():
+        if not round_.elected and round_.over_at is not None and round_.leader in self._world.leading:
             round_.gain(round_.over_at)  # the others waited for it
         self._closed.append((round_, now))
 

@@ -1,0 +1,98 @@
+"""What the voters of a group can achieve under some conditions: which majority has to have a leader, who has a quorum.
+
+The answer depends on who is fit, who is gone, and which links are cut.  Few such situations come up, again and again
+and in every group, so each is worked out once.  A set of hosts is an `int`, as in `checker.conditions`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from checker.conditions import Conditions
+from checker.vocabulary import RunOp
+
+REMEMBERED_MAX = 1000
+"""Maximum number of entries in each memo table."""
+
+
+class Electorate:
+    """The voters of a run, or of all its groups with the same members."""
+
+    def __init__(self, run: RunOp) -> None:
+        self.run = run
+        self.effects = run.effects
+        self.quorums = run.quorums()
+        self.voters = sum(self.effects.down[host] for host in run.voters)
+        self._quorums: dict[int, frozenset[str] | None] = {}
+        self._majorities: dict[tuple[int, int, int, int], frozenset[str] | None] = {}
+
+    def majority(self, conditions: Conditions, fit: int) -> frozenset[str] | None:
+        """The majority that has to have a leader, or None.
+
+        They are a quorum of voters, all fit, every pair hears each other both ways, and every other voter is down,
+        paused, or cut from all of them in both directions.  There is at most one such set, since two quorums meet.
+        """
+        links = self.effects.links
+        situation = (fit, conditions.gone, conditions.possible & links, conditions.sure & links)
+        if situation not in self._majorities:
+            if len(self._majorities) > REMEMBERED_MAX:
+                self._majorities.clear()
+            self._majorities[situation] = self._find_majority(conditions, fit)
+        return self._majorities[situation]
+
+    def _find_majority(self, conditions: Conditions, fit: int) -> frozenset[str] | None:
+        if self._quorum(self.voters & fit) is None:
+            return None
+        _, cut = self.effects.apart(conditions.sure)
+        for group in _groups(self.voters & ~conditions.gone, cut):
+            if not group & ~fit and (hosts := self._quorum(group)) is not None:
+                apart, _ = self.effects.apart(conditions.possible, degraded=True)
+                return None if any(apart[place] & group for place in _places(group)) else hosts
+        return None
+
+    def may_have_quorum(self, conditions: Conditions, host: str) -> bool:
+        """Whether the voters that may still be talking with `host`, itself included, hold a quorum."""
+        effects, silent = self.effects, conditions.gone
+        if conditions.sure & effects.links:
+            apart, _ = effects.apart(conditions.sure)
+            silent |= apart[effects.place[host]]
+        return self._quorum(self.voters & (~silent | effects.down[host])) is not None
+
+    def connected_quorum(self, conditions: Conditions, fit: int) -> bool:
+        """Whether fit voters that surely hear each other, directly or through others of them, hold a quorum."""
+        if self._quorum(self.voters & fit) is None:
+            return False
+        apart, _ = self.effects.apart(conditions.possible, degraded=True)
+        return any(self._quorum(group) is not None for group in _groups(self.voters & fit, apart))
+
+    def _quorum(self, hosts: int) -> frozenset[str] | None:
+        """These hosts by name, or None if they hold no quorum."""
+        if hosts not in self._quorums:
+            if len(self._quorums) > REMEMBERED_MAX:
+                self._quorums.clear()
+            names = frozenset(self.effects.hosts_down(hosts))
+            self._quorums[hosts] = names if self.quorums.of(map(self.run.sid, names)) else None
+        return self._quorums[hosts]
+
+
+def _places(hosts: int) -> Iterator[int]:
+    while hosts:
+        yield (hosts & -hosts).bit_length() - 1
+        hosts &= hosts - 1
+
+
+def _groups(hosts: int, apart: list[int]) -> Iterator[int]:
+    """Divides `hosts` into the groups whose members can talk, directly or through each other, and with nobody else.
+
+    `apart`: for each host by its place, the hosts that it cannot talk with.
+    """
+    while hosts:
+        group = new = hosts & -hosts
+        while new:
+            near = 0
+            for place in _places(new):
+                near |= hosts & ~apart[place]
+            new = near & ~group
+            group |= near
+        hosts &= ~group
+        yield group
