@@ -15,7 +15,7 @@ import pytest
 
 from checker.reported_errors import in_words
 from harness import UsageError
-from harness.systems import registry
+from harness.systems import pypi, registry
 from harness.systems.base import (
     Complaint,
     Ensemble,
@@ -32,7 +32,7 @@ from harness.systems.base import (
 )
 from harness.systems.nats import release, tap
 from harness.systems.nats.log import NatsLog
-from harness.systems.nats.system import NatsSettings, host_modules
+from harness.systems.nats.system import Nats, NatsSettings, host_modules
 from harness.systems.nats.vote_files import VoteFiles
 
 N1, N2, N3 = "fjFyEjc1", "44jzkV9D", "BXScrY9i"
@@ -262,3 +262,12 @@ def test_a_release_that_cannot_be_had_is_refused_with_what_to_do(monkeypatch: py
     for version, says in (("newest", "'newest' is not a version"), ("2.9.10", "Install Debian's package nats-server")):
         with pytest.raises(UsageError, match=says):
             registry.make("nats", NatsSettings(version), Ensemble({}))
+
+
+def test_debians_release_comes_before_those_of_pypi(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pypi, "releases", lambda project: ("2.10.25", "2.12.4"))
+    assert Nats(NatsSettings(), Ensemble({})).releases() == ("2.9.10", "2.10.25", "2.12.4")
+
+
+def test_the_releases_that_the_docs_use_are_pinned() -> None:
+    assert {"2.10.25", *(f"2.12.{patch}" for patch in range(9))} <= release.PINNED.keys()

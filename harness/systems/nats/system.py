@@ -131,7 +131,7 @@ class Nats:
 
     def releases(self) -> tuple[str, ...]:
         """See `harness.systems.base.Released`."""
-        return pypi.releases(release.PROJECT)
+        return (release.DEBIANS, *pypi.releases(release.PROJECT))
 
     def with_one_group(self) -> NatsSettings:
         """See `harness.systems.base.Grouped`."""
