@@ -26,7 +26,7 @@ from harness.plan.toml import did_you_mean
 from harness.results import exits, version
 from harness.results import folder as folders
 from harness.systems import registry
-from harness.systems.base import Released
+from harness.systems.base import Released, System
 
 if TYPE_CHECKING:
     from harness.runs.bisect.bisection import Bisection
@@ -39,6 +39,12 @@ RUNS, RUNS_MAX = 3, 1000
 @click.command()
 @click.argument("run", metavar="[RUN|FOLDER]", required=False, type=RunPath())
 @click.option("--versions", metavar="A..B|A,B,C", help="The releases to search: a range, or a list.")
+@click.option(
+    "--install",
+    metavar="COMMAND",
+    help="Install each version with this shell command, which contains {version} and prints the version's settings "
+    "as KEY=VALUE lines. Default: fetch releases from PyPI.",
+)
 @click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Runs of each release that is tried.  [default: 3]")
 @click.option(
     "--promise", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
@@ -58,6 +64,7 @@ RUNS, RUNS_MAX = 3, 1000
 def bisect(
     run: Path | None,
     versions: str | None,
+    install: str | None,
     runs: int | None,
     promise: str | None,
     system: str | None,
@@ -74,6 +81,7 @@ def bisect(
 
     \b
       onethrone bisect results/latest --versions 0.3.11..0.3.17
+      onethrone bisect RUN --versions 3.8.4,3.9.3 --install './get {version}'
       onethrone bisect --resume             after a kill, a reboot, or Ctrl-C
     """
     from harness.runs.bisect import bisection
@@ -84,7 +92,13 @@ def bisect(
             print(text, file=sys.stderr, flush=True)
 
     if resume:
-        given = {"--versions": versions, "--promise": promise, "--system": system, "--hosts": hosts}
+        given = {
+            "--versions": versions,
+            "--install": install,
+            "--promise": promise,
+            "--system": system,
+            "--hosts": hosts,
+        }
         if kept := [option for option, value in given.items() if value]:
             raise UsageError(f"--resume goes on with the same {kept[0]}: leave it out")
         place = (run or results / NAME / "latest").resolve()
@@ -94,7 +108,7 @@ def bisect(
     else:
         if run is None or versions is None:
             raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")
-        plan, found = _asked(folders.meant(run), versions, promise, system, hosts)
+        plan, found = _asked(folders.meant(run), versions, install, promise, system, hosts)
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
         found.asked = runs or RUNS
         made = _begun(plan, results)
@@ -118,12 +132,12 @@ def bisect(
 
 
 def _asked(
-    run: Path, versions: str, promise: str | None, system: str | None, hosts: str | None
+    run: Path, versions: str, install: str | None, promise: str | None, system: str | None, hosts: str | None
 ) -> tuple[Plan, Bisection]:
     """The plan of every run, and what is to be found out.  Raises UsageError."""
     from harness.runs.bisect.bisection import Bisection, TriedRelease
+    from harness.runs.bisect.installer import PLACEHOLDER, Installer
     from harness.runs.bisect.trials import of_release
-    from harness.runs.bisect.versions import chosen
     from harness.runs.scheduling import given_schedule
     from harness.simulator.source_run import broken_in
 
@@ -132,15 +146,9 @@ def _asked(
     plan = systems.given(plan, system) if system else plan
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), kinds=()))
     under_test = system_of(plan)
-    if not isinstance(under_test, Released):
-        raise UsageError(
-            f"{under_test.profile().name} has no releases on PyPI, so there is nothing to bisect",
-            remedy="" if system else "For a schedule, --system names the system.",
-        )
-    try:
-        names = chosen(versions, under_test.releases())
-    except UsageError as error:
-        raise UsageError(error.what, where="--versions") from None
+    if install is not None and PLACEHOLDER not in install:
+        raise UsageError(f"the command must contain {PLACEHOLDER}, as in './get {PLACEHOLDER}'", where="--install")
+    names = _versions(versions, under_test, install)
     broken = broken_in(file.with_name("results.json")) or ()
     if promise is None and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
@@ -148,8 +156,9 @@ def _asked(
     if promise not in SAFETY + LIVENESS:
         raise UsageError(f"there is no {promise!r}{did_you_mean(promise, SAFETY + LIVENESS)}", where="--promise")
     given_schedule(plan)
-    for name in names[:: len(names) - 1]:
-        of_release(plan, name)
+    if not install:
+        for name in (names[0], names[-1]):
+            of_release(plan, name)
     settings = plan.system_settings or registry.load(plan.system).Settings()
     return plan, Bisection(
         onethrone=version.full(),
@@ -160,8 +169,23 @@ def _asked(
         hosts=host_spec(plan.hosts).text,
         asked=RUNS,
         releases=[TriedRelease(name) for name in names],
-        failed=getattr(settings, "version", "") if promise in broken else "",
+        failed=getattr(settings, "version", "") if promise in broken and not install else "",
+        installer=Installer(install, str(Path.cwd())) if install else None,
     )
+
+
+def _versions(words: str, system: System, install: str | None) -> list[str]:
+    """The versions to search, oldest first.  Raises UsageError."""
+    from harness.runs.bisect.versions import as_listed, chosen
+
+    try:
+        if install:
+            return as_listed(words)
+        if isinstance(system, Released):
+            return chosen(words, system.releases())
+    except UsageError as error:
+        raise UsageError(error.what, where="--versions") from None
+    raise UsageError(f"{system.profile().name} has no releases on PyPI: give --install, or another --system")
 
 
 def _begun(plan: Plan, results: Path) -> folders.RunFolder:

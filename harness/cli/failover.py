@@ -17,6 +17,7 @@ from harness.hosts.provision import registry as provisioners
 from harness.hosts.ssh import SshTransport
 from harness.plan.hosts import HostsPlan, on_hosts
 from harness.plan.schema import Plan, system_of
+from harness.plan.settings import with_settings
 from harness.results import exits
 from harness.results import folder as folders
 from harness.systems.base import Grouped
@@ -159,7 +160,7 @@ def _plan(plan: Plan, word: str) -> Plan:
     system = system_of(plan)
     if isinstance(system, Grouped):
         plan = plan.replace(system_settings=system.with_one_group())
-    return systems.changed(plan, settings, "--system")
+    return with_settings(plan, settings, "--system")
 
 
 def _latest(folder: Path | None, results: Path) -> Path:

@@ -15,6 +15,7 @@ from harness.hosts.ssh import SshTransport
 from harness.plan import checks
 from harness.plan.hosts import host_spec
 from harness.plan.schema import system_of
+from harness.plan.settings import with_settings
 from harness.results import exits
 from harness.results import folder as folders
 
@@ -79,7 +80,7 @@ def preflight(
         plan.hosts, ssh_config=str(ssh_config or plan.hosts.ssh_config), ssh=ssh or plan.hosts.ssh
     )
     plan = plan.replace(hosts=reached)
-    plan = systems.changed(systems.given(plan, system) if system else plan, changes)
+    plan = with_settings(systems.given(plan, system) if system else plan, changes)
     checks.check(plan, plan_path or "")
     plan = checks.check(plan.replace(name=system_of(plan).profile().name), plan_path or "")
     plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))

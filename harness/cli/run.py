@@ -22,6 +22,7 @@ from harness.plan import checks
 from harness.plan import schema as plans
 from harness.plan.file import load
 from harness.plan.hosts import on_hosts
+from harness.plan.settings import with_settings
 from harness.results import exits
 from harness.results import folder as folders
 from nemesis.schedule import SEED_MAX
@@ -155,7 +156,7 @@ def run(
     if bug is not None:
         plan = plan.replace(ensemble=msgspec.structs.replace(plan.ensemble, bug="" if bug == "none" else bug))
     plan = systems.given(plan, system) if system else plan
-    plan = systems.changed(plan, changes)
+    plan = with_settings(plan, changes)
     plan = _checked(plan.replace(name=_name(name) or plan.name), plan_path or "")
     if dry_run:
         return _dry_run(plan, as_json)

@@ -95,7 +95,7 @@ def test_a_release_is_good_if_all_its_runs_held_and_bad_if_one_broke() -> None:
         runs = [ReleaseRun(outcome, "", "") for outcome in outcomes]
         release = TriedRelease(version, runs)
         about = dict.fromkeys(("onethrone", "began", "source", "system", "promise", "hosts"), "")
-        return Bisection(**about, asked=2, releases=[release], failed="1.0").state(release)
+        return Bisection(**about, asked=2, releases=[release], failed="1.0", installer=None).state(release)
 
     assert state("held", "held") == "good"
     assert state("held", "broken") == state("broken", "unknown") == "bad"
@@ -156,6 +156,11 @@ def test_the_first_good_release_is_named_also_after_a_kill(
         (("{run}", "--versions", "3.4..3.9", "--system", "etcd"), "etcd has no releases on PyPI"),
         (("{run}/schedule.json", "--versions", "1,2", "--system", "pysyncobj", "--promise", "votes"), "no release '1'"),
         (("{run}/nowhere", "--versions", "1,2"), "there is no schedule"),
+        (("{run}", "--versions", "1..3", "--install", "get {{version}}"), "--install needs a list"),
+        (("{run}", "--versions", "1,1", "--install", "get {{version}}"), "is one release"),
+        (("{run}", "--versions", "1,2;id", "--install", "get {{version}}"), "'2;id' is not a version"),
+        (("{run}", "--versions", "1,2", "--install", "get"), "--install: the command must contain {version}"),
+        (("--resume", "{run}", "--install", "get"), "--resume goes on with the same --install"),
         (("--resume", "{run}"), "there is no bisection to go on with"),
         (("--resume", "{run}", "--versions", "1,2"), "--resume goes on with the same --versions: leave it out"),
     ],
@@ -167,3 +172,43 @@ def test_wrong_input_is_refused_before_anything_is_made(
     assert onethrone(*given, "--results", tmp_path / "results") == 254
     assert says in capsys.readouterr().err
     assert not (tmp_path / "results").exists()
+
+
+def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
+    failed: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    ticks: list[int] = []
+
+    def carry_out(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
+        ticks.append(plan.system_settings.tick_ms)  # type: ignore[union-attr]
+        history = BROKEN if ticks[-1] < 300 else HELD
+        return RunOutcome(check(history), create(results, plan.name), interrupted=len(ticks) == 4)
+
+    monkeypatch.setattr(trials, "carry_out", carry_out)
+    monkeypatch.chdir(tmp_path)
+    command = "echo {version} | tee -a installed; echo tick_ms={version}00"
+    assert onethrone(failed, "--system", "onethrone", "--versions", "3,2,1", "--runs", "2", "--install", command) == 255
+    monkeypatch.chdir(failed)
+    assert onethrone("--resume", "--results", tmp_path / "results") == 0
+    assert "onethrone 2 is the first bad release" in capsys.readouterr().out
+    assert (tmp_path / "installed").read_text().split() == ["1", "3", "3", "2"]
+
+
+@pytest.mark.parametrize(
+    ("command", "says"),
+    [
+        ("echo no {version} >&2; false", "failed: no 2"),
+        ("exit {version}", "`exit 2` failed: exit status 2"),
+        ("echo jar={version}", "--install jar: there is no such key"),
+        ("sleep {version}000 | cat", "did not finish within 2 s"),
+    ],
+)
+def test_an_install_command_that_fails_is_reported_in_one_sentence(
+    failed: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], command: str, says: str
+) -> None:
+    monkeypatch.setattr("harness.runs.bisect.installer.DEADLINE_S", 2)
+    assert (
+        onethrone(failed, "--versions", "1,2", "--install", command, "--results", failed / "results", "--quiet") == 254
+    )
+    [line] = capsys.readouterr().err.splitlines()
+    assert says in line

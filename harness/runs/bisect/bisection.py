@@ -16,6 +16,7 @@ from checker.history import NO_JSON
 from checker.verdict import Verdict
 from harness import UsageError
 from harness.results import files
+from harness.runs.bisect.installer import Installer
 from harness.runs.bisect.search import State, chance_of_a_miss, changes, next_to_try
 
 FILE = "bisect.json"
@@ -74,6 +75,8 @@ class Bisection(msgspec.Struct, kw_only=True):
     """The oldest first."""
     failed: str = ""
     """The version that the given run failed with: it is bad, whatever its other runs show."""
+    installer: Installer | None = None
+    """None: the system fetches its own releases."""
 
     def state(self, release: TriedRelease) -> State:
         if len(release.runs) < self.asked:

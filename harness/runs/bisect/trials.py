@@ -18,6 +18,7 @@ from harness import HarnessError
 from harness.plan import checks
 from harness.plan.file import load
 from harness.plan.schema import Plan
+from harness.plan.settings import with_settings
 from harness.results import files
 from harness.runs.bisect import page
 from harness.runs.bisect.bisection import FILE, Bisection, ReleaseRun, TriedRelease, outcome_of
@@ -51,11 +52,21 @@ class Trials:
         KeyboardInterrupt: a run was interrupted; what the others showed is in the folder.
         """
         while (release := self.found.next()) is not None:
-            self._run(release)
+            plan = self._prepare(release.version)
+            while self.found.next() is release:
+                self._run(release, plan)
         return self.found
 
-    def _run(self, release: TriedRelease) -> None:
-        outcome = carry_out(of_release(self._plan, release.version), self.folder / "runs", Progress(quiet=True))
+    def _prepare(self, version: str) -> Plan:
+        """Installs the version if there is a command for that, and returns the plan of its runs."""
+        if self.found.installer is None:
+            return of_release(self._plan, version)
+        self._say(f"installing {version}")
+        plan = with_settings(self._plan, self.found.installer.install(version), "--install")
+        return checks.check(plan.replace(name=version), "--install")
+
+    def _run(self, release: TriedRelease, plan: Plan) -> None:
+        outcome = carry_out(plan, self.folder / "runs", Progress(quiet=True))
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
         shown = outcome_of(outcome.verdict, self.found.promise)

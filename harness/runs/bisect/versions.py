@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from harness import UsageError
 from harness.plan.toml import did_you_mean
+
+_VERSION = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
+"""Safe in a shell command, and as the name of a folder."""
 
 
 def chosen(words: str, released: Sequence[str]) -> list[str]:
@@ -20,5 +24,16 @@ def chosen(words: str, released: Sequence[str]) -> list[str]:
     wanted = released[released.index(named[0]) : released.index(named[1]) + 1] if dots else named
     found = [version for version in released if version in wanted]
     if len(found) < 2:
-        raise UsageError(f"{words!r} is one release; give two or more, as in 0.3.11..0.3.17")
+        raise UsageError(f"{words!r} is one release; give two or more, as in 0.3.11,0.3.17")
     return found
+
+
+def as_listed(words: str) -> list[str]:
+    """The versions for an install command, in the order given.  Raises UsageError."""
+    if ".." in words:
+        raise UsageError("--install needs a list of versions, oldest first, as in 3.8.4,3.9.2,3.9.3")
+    named = list(dict.fromkeys(word.strip() for word in words.split(",")))
+    for version in named:
+        if not _VERSION.fullmatch(version):
+            raise UsageError(f"{version!r} is not a version: use up to 40 letters, digits, dots, dashes or underscores")
+    return chosen(words, named)

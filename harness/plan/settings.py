@@ -1,0 +1,35 @@
+"""A system's settings as KEY=VALUE, the form that `--set` takes and `bisect --install` reads."""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+
+from harness import UsageError
+from harness.plan import toml
+from harness.plan.schema import Plan
+from harness.systems import registry
+
+
+def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> Plan:
+    """The plan with these settings of its system, each KEY=VALUE; a value is TOML, or a text without its quotes."""
+    settings: type[msgspec.Struct] = registry.load(plan.system).Settings
+    table: dict[str, Any] = {}
+    for change in changes:
+        key, equals, value = change.partition("=")
+        if not equals:
+            raise UsageError(f"{change!r} is not KEY=VALUE", where=option)
+        try:
+            table[key] = tomllib.loads(f"value = {value}")["value"]
+        except ValueError:
+            table[key] = value
+    problems: list[str] = []
+    given = toml.decode(table, settings, problems)
+    toml.refuse("", [f"{option} {problem}" for problem in problems])
+    if not table:
+        return plan
+    before = plan.system_settings or settings()
+    return plan.replace(system_settings=msgspec.structs.replace(before, **{key: getattr(given, key) for key in table}))
