@@ -53,7 +53,13 @@ NAME = "shrunk"
 @click.option("--runs", "runs_max", type=click.IntRange(1, 10**6), default=2000, help="Maximum number of runs.")
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes. Default: one per core.")
 @click.option(
-    "--tries", type=click.IntRange(1, 100), default=2, help="On hosts: runs of each schedule until one fails."
+    "--tries", type=click.IntRange(1, 100), default=2, help="On hosts: run each schedule up to this many times."
+)
+@click.option(
+    "--failures",
+    type=click.IntRange(1, 100),
+    default=1,
+    help="On hosts: keep a schedule if this many of its tries fail.",
 )
 @click.option(
     "--explain/--no-explain",
@@ -74,6 +80,7 @@ def shrink_command(
     runs_max: int,
     jobs: int | None,
     tries: int,
+    failures: int,
     explain: bool,
     own_hosts: bool,
     results: Path,
@@ -100,6 +107,8 @@ def shrink_command(
         if not quiet:
             print(text, file=sys.stderr, flush=True)
 
+    if failures > tries:
+        raise UsageError(f"--failures {failures} needs --tries {failures} or more")
     plan = _plan_on_hosts(run)
     if plan is not None and bug is not None:
         raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
@@ -113,7 +122,7 @@ def shrink_command(
     interrupt = _Interrupt()
     try:
         if plan is not None:
-            return _on_hosts(plan, run, folder, promise, tries, budget, runs_max, say, as_json)
+            return _on_hosts(plan, run, folder, promise, tries, failures, budget, runs_max, say, as_json)
         with signals.handled(signals.ENDING, interrupt):
             shrunk = shrink(
                 run,
@@ -186,6 +195,7 @@ def _on_hosts(
     folder: Path,
     promise: str,
     tries: int,
+    failures: int,
     budget_s: float,
     runs_max: int,
     say: Callable[[str], None],
@@ -199,7 +209,9 @@ def _on_hosts(
     if not (promise or broken):
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
     (wanted, *_) = current([promise or broken[0]])
-    shrunk = shrink_on_hosts(plan, schedule, wanted, folder, tries=tries, budget_s=budget_s, runs_max=runs_max, say=say)
+    shrunk = shrink_on_hosts(
+        plan, schedule, wanted, folder, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, say=say
+    )
     if as_json:
         click.echo(json.dumps({**msgspec.to_builtins(shrunk, enc_hook=str), "schedule": str(folder / "schedule.json")}))
     else:

@@ -3,7 +3,7 @@
 The search is that of the simulator (`harness.shrink.search`), but real runs answer its questions.  These take minutes,
 and a run on hosts does not fail each time.  So:
 
-1.  A case fails if one of `tries` runs breaks the promise.  A run whose verdict on it is unknown says nothing.
+1.  A case fails if `failures` of `tries` runs break the promise.  An unknown verdict is not a failure.
 2.  Faults are left out or simplified.  Times are not made shorter one by one, which would take hundreds of runs.
 3.  What a run showed is kept in `tried.jsonl` at once.  A search that goes on in the same folder asks nothing twice.
 
@@ -74,13 +74,14 @@ class HostTrials:
         folder: Path,
         *,
         tries: int,
+        failures: int,
         budget_s: float,
         runs_max: int,
         say: Callable[[str], None],
     ) -> None:
         """Raises UsageError for a folder that holds something else."""
         self._plan, self._promise, self._folder, self._say = plan, promise, folder, say
-        self._tries, self._until = tries, time.monotonic() + budget_s
+        self._tries, self._failures, self._until = tries, failures, time.monotonic() + budget_s
         self.tried = _load(folder)
         self._tried_max = len(self.tried) + runs_max
         folder.mkdir(parents=True, exist_ok=True)
@@ -89,8 +90,8 @@ class HostTrials:
         """See `harness.shrink.search.Fails`.  Hosts have no seeds, so 0 stands for a failure."""
         schedule = case.schedule.to_json()
         known = [one for one in self.tried if (one.schedule, one.promise) == (schedule, self._promise)]
-        while not any(one.outcome == "broken" for one in known):
-            if len(known) >= self._tries:
+        while (missing := self._failures - sum(one.outcome == "broken" for one in known)) > 0:
+            if len(known) + missing > self._tries:
                 return ()
             known.append(self._run(case.schedule))
         failing = next(one for one in known if one.outcome == "broken")
@@ -134,6 +135,7 @@ def shrink_on_hosts(
     out: Path,
     *,
     tries: int,
+    failures: int,
     budget_s: float,
     runs_max: int,
     say: Callable[[str], None],
@@ -143,7 +145,9 @@ def shrink_on_hosts(
     Interrupted (KeyboardInterrupt), it keeps the best so far.  Raises UsageError, NotReproduced and HarnessError.
     """
     began = time.monotonic()
-    fails = HostTrials(plan, promise, out, tries=tries, budget_s=budget_s, runs_max=runs_max, say=say)
+    fails = HostTrials(
+        plan, promise, out, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, say=say
+    )
     case = Case(schedule, (0,), Knobs())
     try:
         reproduced = bool(fails(case))
@@ -151,9 +155,10 @@ def shrink_on_hosts(
         reproduced = False
     if not reproduced:
         faults, runs = counted(len(schedule.faults), "fault"), counted(len(fails.tried), "run")
+        often = "again" if failures == 1 else f"{failures} times"
         raise NotReproduced(
-            f"{faults} did not break {promise} again in {runs}",
-            remedy="More --tries, --runs or a larger --budget search on in the same folder (--out).",
+            f"{faults} did not break {promise} {often} in {runs}",
+            remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
         )
     search = Search(case, fails, servers_min=schedule.servers, slow=True)
     try:

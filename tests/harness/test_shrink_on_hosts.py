@@ -14,6 +14,7 @@ import pytest
 
 from checker.verdict import check
 from harness import UsageError
+from harness.cli.onethrone import main
 from harness.plan.file import load
 from harness.plan.schema import Plan
 from harness.results import folder as folders
@@ -47,7 +48,9 @@ class Hosts:
 
 @pytest.fixture
 def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) -> Callable[..., ShrunkOnHosts]:
-    def shrunk(hosts: Hosts, *, tries: int = 2, budget_s: float = 1000, runs_max: int = 1000) -> ShrunkOnHosts:
+    def shrunk(
+        hosts: Hosts, *, tries: int = 2, failures: int = 1, budget_s: float = 1000, runs_max: int = 1000
+    ) -> ShrunkOnHosts:
         """Each run takes a second."""
         monkeypatch.setattr(on_hosts, "carry_out", hosts.carry_out)
         monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
@@ -58,6 +61,7 @@ def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) 
             "unique-leader",
             out,
             tries=tries,
+            failures=failures,
             budget_s=budget_s,
             runs_max=runs_max,
             say=lambda text: None,
@@ -114,3 +118,18 @@ def test_a_folder_of_something_else_is_refused(shrink: Callable[..., ShrunkOnHos
     (tmp_path / "small" / "tried.jsonl").write_text("{no JSON\n")
     with pytest.raises(UsageError, match="it is damaged"):
         shrink(Hosts({"f2"}))
+
+
+def test_a_schedule_must_fail_k_of_n_runs_and_gets_none_once_that_is_decided(
+    shrink: Callable[..., ShrunkOnHosts],
+) -> None:
+    hosts = Hosts({"f3"}, lambda run: run % 2 == 1)
+    with pytest.raises(NotReproduced, match="did not break unique-leader 4 times in 2 runs"):
+        shrink(hosts, tries=4, failures=4)
+    assert shrink(hosts, tries=4, failures=2).faults == 1
+
+
+def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="254"):
+        main(["shrink", str(tmp_path), "--failures", "3"])
+    assert "--failures 3 needs --tries 3 or more" in capsys.readouterr().err
