@@ -54,7 +54,9 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
     help="Hit the leader with these kinds of fault, or shapes of partition.",
 )
 @click.option("--rounds", type=click.IntRange(1, ROUNDS_MAX), help="Repeat each fault this many times.  [default: 20]")
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use hosts that exist.")
+@click.option(
+    "--hosts", metavar="lab:N|A,B,C", default="lab:3", help="Make N throw-away hosts (lab:N), or use hosts that exist."
+)
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS
@@ -75,7 +77,7 @@ def failover(
     system: str,
     faults: str,
     rounds: int | None,
-    hosts: str | None,
+    hosts: str,
     ssh_config: Path | None,
     ssh: SshTransport | None,
     own_hosts: bool,
@@ -110,7 +112,7 @@ def failover(
     elif folder is not None:
         raise UsageError(f"{folder}: a folder is given without --resume")
     else:
-        on = on_hosts(HostsPlan(), provisioners.parse(hosts, ssh_config)) if hosts else HostsPlan()
+        on = on_hosts(HostsPlan(), provisioners.parse(hosts, ssh_config))
         on = msgspec.structs.replace(on, ssh=ssh or on.ssh)
         plan = _asked(system.split(","), faults.split(","), rounds or ROUNDS, Plan(hosts=on))
     check(plan, before)

@@ -320,10 +320,9 @@ def test_wrong_input_is_refused_before_anything_is_made(
     (tmp_path / "garbage").write_bytes(b"\x00{[")
     (tmp_path / FILE).write_bytes(msgspec.json.encode(measured(row([1.0]))))
     results = tmp_path / "results"
-    hosts = [] if "--resume" in given or "--hosts" in given else ["--hosts", "lab:3"]
     faults = [] if "--faults" in given or "--resume" in given else ["--faults", "kill"]
     with pytest.raises(SystemExit) as ended:
-        main(["failover", *hosts, *faults, "--results", str(results), *given.format(tmp=tmp_path).split()])
+        main(["failover", *faults, "--results", str(results), *given.format(tmp=tmp_path).split()])
     assert says in capsys.readouterr().err
     assert ended.value.code == 254
     assert not results.exists()
