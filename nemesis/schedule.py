@@ -58,6 +58,10 @@ class ScheduleError(ValueError):
     """A schedule, or what is asked of one, is wrong; the message names the file, the fault and the field."""
 
 
+class TooShort(ScheduleError):
+    """The requested length leaves no room for a storm and the two acts."""
+
+
 class Step(NamedTuple):
     """A fault starts or stops, `at_s` seconds after the schedule's beginning."""
 

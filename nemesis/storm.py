@@ -37,7 +37,7 @@ import msgspec
 
 from nemesis.faults import KINDS, usual
 from nemesis.kinds.base import Card, Fault, Params, When, log_uniform
-from nemesis.schedule import Schedule, ScheduleError
+from nemesis.schedule import Schedule, ScheduleError, TooShort
 from nemesis.targets import REPORTER
 
 NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, ASKING = "nft", "tbf", "frames", "faketime", "netem", "mount", "asking"
@@ -116,9 +116,7 @@ def draw(
     bouts = int((majority_at - calm) / bout_s)
     if duration_s < MIN_DURATION_S or bouts < 1:
         least = _least_s(bout_s, act_s)
-        raise ScheduleError(
-            f"{duration_s:g} s is too short for a storm and two acts of {act:g} s; take {least:g} s or more"
-        )
+        raise TooShort(f"{duration_s:g} s is too short for a storm and two acts of {act:g} s; take {least:g} s or more")
     wanted = kinds or usual()
     able = [name for name, kind in KINDS.items() if kind.needs in ("", *abilities) and name in wanted]
     rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {settle_s} {act} {able}")

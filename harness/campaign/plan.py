@@ -54,6 +54,7 @@ from harness.simulator.knobs import Knobs
 from harness.simulator.run import drawn, run_value
 from harness.simulator.simulated_run import SimulatorSettings
 from harness.systems import mixed, registry
+from harness.systems.base import RUN_S
 from nemesis.faults import KINDS, usual
 from nemesis.schedule import ScheduleError
 from node import bugs
@@ -207,7 +208,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     )
     """Kinds of fault by the name of the mix; an empty list is every kind that the hosts can do."""
     settings: tuple[Setting, ...] = (Setting(),)
-    time: TimePlan = TimePlan()
+    time: TimePlan = TimePlan(limit_s=RUN_S)
     lease_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 30.0
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
     """Of runs on hosts: see `harness.plan.schema.NemesisPlan`."""
@@ -292,6 +293,11 @@ def capacity(plan: CampaignPlan, ensemble: str) -> int:
     return len(spec_of(plan, ensemble).names)
 
 
+def run_length_s(plan: CampaignPlan) -> float:
+    """The length of every run on hosts, whatever its system."""
+    return plan.time.limit_s or RUN_S
+
+
 def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, seed: int, name: str) -> Plan:
     """The plan of one run on hosts."""
     return Plan(
@@ -301,7 +307,7 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, s
         system_settings=setting.system_settings,
         hosts=msgspec.structs.replace(hosts, systems=setting.systems),
         ensemble=setting.ensemble,
-        time=plan.time,
+        time=msgspec.structs.replace(plan.time, limit_s=run_length_s(plan)),
         nemesis=NemesisPlan(
             kinds=plan.mixes[mix],
             lease_s=plan.lease_s,
@@ -440,7 +446,7 @@ def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[str]:
 def _too_short(plan: CampaignPlan, setting: Setting) -> list[str]:
     """A storm and two acts that could prove something need their time: the bound of `convergence` says how much."""
     problems = []
-    limits = {"[time] limit_s": plan.time.limit_s} if HOSTS in setting.on and plan.hosts.ensembles else {}
+    limits = {"[time] limit_s": run_length_s(plan)} if HOSTS in setting.on and plan.hosts.ensembles else {}
     if SIMULATOR in setting.on and plan.simulator.processes:
         limits["[simulator] limit_s"] = plan.simulator.limit_s
     for where, limit_s in limits.items():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.campaign.child import Child
-from harness.campaign.plan import CampaignPlan
+from harness.campaign.plan import CampaignPlan, run_length_s
 from harness.campaign.work import SEEDS, run_folder
 
 _OVERLAP = 256
@@ -25,7 +25,7 @@ class RunWatch:
         phase = b'"f":"phase","value":{"phase":"%s"'
         self._steps = [
             (b"", 2 * time.start_s + deadlines.slack_s, "starting the servers, and electing a first leader,"),
-            (phase % b"calm", time.limit_s + deadlines.slack_s, "the schedule"),
+            (phase % b"calm", run_length_s(plan) + deadlines.slack_s, "the schedule"),
             (phase % b"end", 2 * time.collect_s + deadlines.slack_s, "collecting"),
             (b'"f":"end","value":', deadlines.judge_s, "judging"),
         ]

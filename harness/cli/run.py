@@ -48,7 +48,8 @@ from nemesis.schedule import SEED_MAX
     "--time-limit",
     metavar="60s",
     type=Duration(),
-    help="Length of the schedule, such as 90s or 10m: at least 31 s with the default settings. Default: 60 s.",
+    help="Length of the schedule, such as 90s or 10m: at least 31 s with the default settings. Default: 60 s, or "
+    "longer for a system with slow elections (NATS: 180 s).",
 )
 @click.option("--seed", type=click.IntRange(0, SEED_MAX), help="Draw the schedule from this seed. Default: a new one.")
 @click.option(
@@ -215,9 +216,10 @@ def source_plan(plan_path: Path | None, schedule: Path | None, hosts: str | None
 
 
 def _checked(plan: plans.Plan, where: Path | str) -> plans.Plan:
-    """The plan with a name.  Raises UsageError with everything that is wrong with it."""
-    checks.check(plan, where)
-    return checks.check(plan.replace(name=plan.name or plans.system_of(plan).profile().name), where)
+    """The plan with a name and a time limit.  Raises UsageError with everything that is wrong with it."""
+    system = plans.system_of(checks.check(plan, where))
+    time = msgspec.structs.replace(plan.time, limit_s=plans.time_limit_s(plan, system))
+    return checks.check(plan.replace(name=plan.name or system.profile().name, time=time), where)
 
 
 def _name(name: str | None) -> str | None:

@@ -19,7 +19,7 @@ from harness.hosts import own_clock
 from harness.plan import attach
 from harness.plan.hosts import wrong_addresses
 from harness.plan.schema import HostsPlan, Plan, host_names, system_of
-from harness.plan.toml import did_you_mean, refuse
+from harness.plan.toml import did_you_mean, refuse, without_none
 from harness.systems import registry
 from harness.systems.base import Checked, System
 from harness.systems.running import Attachable
@@ -118,8 +118,8 @@ def wrong_numbers(table: msgspec.Struct, at: str = "") -> list[str]:
         here = f"[{at}] {key}" if at else key
         if isinstance(value, msgspec.Struct) and hint is type(value):
             found += wrong_numbers(value, f"{at}.{key}" if at else key)
-        else:
-            found += [f"{here}: {why}" for why in _out_of_range(value, hint)]
+        elif value is not None:
+            found += [f"{here}: {why}" for why in _out_of_range(value, without_none(hint))]
     return found
 
 

@@ -64,8 +64,8 @@ class EnsemblePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How long things may take, in seconds."""
 
-    limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] = 60.0
-    """From the first established leader to the end of the last act."""
+    limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
+    """From the first established leader to the end of the last act.  None: the system's default."""
     start_s: UpToADay = 60.0
     """For the hosts, injectors and servers to be up."""
     collect_s: UpToADay = 60.0
@@ -154,3 +154,8 @@ def ensemble_of(plan: Plan, places: Mapping[str, Place] | None = None) -> Ensemb
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     """The system under test, for this ensemble (by default the plan's).  Raises UsageError where there is none."""
     return mixed.make(plan.system, plan.hosts.systems, plan.system_settings, ensemble or ensemble_of(plan))
+
+
+def time_limit_s(plan: Plan, system: System) -> float:
+    """The length of a drawn schedule: the plan's, or else the system's default."""
+    return plan.time.limit_s or system.profile().run_s

@@ -149,7 +149,7 @@ def _value(key: str, value: Any, hint: Any) -> Any:
     try:
         return msgspec.convert(value, hint)
     except msgspec.ValidationError:
-        raise ValueError(f"needs {_needed(hint)}, not {_given(value)}") from None
+        raise ValueError(f"needs {_needed(without_none(hint))}, not {_given(value)}") from None
 
 
 def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list[str], at: str) -> dict[str, Any]:
@@ -205,6 +205,12 @@ def _belongs(key: str, hints: Mapping[str, Any]) -> str:
     return f"; it belongs into {' or '.join(f'{name} = {{ {key} = ... }}' for name in tables)}" if tables else ""
 
 
+def without_none(hint: Any) -> Any:
+    """The type of an optional key when it is given: `int` for `int | None`."""
+    members = get_args(hint)
+    return members[0] if members[1:] == (type(None),) else hint
+
+
 def _is_table(hint: Any) -> bool:
     return isinstance(hint, type) and issubclass(hint, msgspec.Struct)
 
@@ -234,7 +240,7 @@ def _several(hint: Any) -> str:
 
 
 def _type_name(hint: Any) -> str:
-    """A type that only a plug-in's settings have, such as `int | None`."""
+    """A type that only a plug-in's settings have, such as `int | str`."""
     return hint.__name__ if isinstance(hint, type) else str(hint).replace("typing.", "")
 
 

@@ -13,14 +13,14 @@ from typing import Any, NamedTuple
 import msgspec
 
 from harness import UsageError
-from harness.plan.schema import Plan, ensemble_of, host_names
+from harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
 from harness.results.run_op import run_value
 from harness.runs import drawing
 from harness.systems.base import Ensemble, System, events_of
 from nemesis import schedule as schedules
 from nemesis.faults import KINDS, apart
 from nemesis.limits import NO_LIMITS, Limits, within
-from nemesis.schedule import Schedule, ScheduleError
+from nemesis.schedule import Schedule, ScheduleError, TooShort
 
 Abilities = Mapping[str, Mapping[str, str]]
 """By host and ability: "", or why it is not there."""
@@ -108,7 +108,7 @@ def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None =
     try:
         drawn = drawing.draw(
             value_of(plan, system, ensemble or ensemble_of(plan)),
-            plan.time.limit_s,
+            time_limit_s(plan, system),
             profile.detect_s,
             abilities=able,
             kinds=plan.nemesis.kinds,
@@ -118,6 +118,8 @@ def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None =
             triggers=plan.nemesis.triggers,
             events=events_of(system),
         )
+    except TooShort as error:
+        raise UsageError(str(error), where="--time-limit (in a plan, [time] limit_s)") from None
     except ScheduleError as error:
         raise UsageError(str(error)) from None
     schedule, refused = _within_limits(plan, drawn)

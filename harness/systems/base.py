@@ -267,6 +267,10 @@ class ServerPort:
     peers: bool = True
 
 
+RUN_S = 60.0
+"""Default length of a run, for most systems."""
+
+
 @dataclass(frozen=True)
 class Profile:
     """What the harness has to know of a system, in this ensemble, with these settings."""
@@ -307,6 +311,8 @@ class Profile:
     ensemble, if their ports and `settings` are the same; empty: it shares none."""
     systems: Mapping[str, str] = field(default_factory=dict)
     """Of an ensemble of several systems, the title of each host's."""
+    run_s: float = RUN_S
+    """Length of a run that has no time limit of its own.  Slow elections need longer runs."""
 
 
 @dataclass(frozen=True)

@@ -219,7 +219,7 @@ def test_a_wrong_value_of_a_type_that_only_a_plug_in_has_is_refused_in_words() -
     document: dict[str, Any] = {"limit": "x", "mode": "c", "modes": ["c"], "limits": {"n1": "x"}}
     assert toml.decode(document, Unusual, problems) == Unusual()
     assert problems == [
-        "limit: needs a value of the type int | None, not the text 'x'",
+        "limit: needs a whole number, not the text 'x'",
         "mode: needs 'a' or 'b', not the text 'c'",
         "modes: needs a list of the texts 'a' or 'b', not the list ['c']",
         "limits: needs a table of values of the type float | None, not {n1 = 'x'}",

@@ -37,11 +37,15 @@ def no_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     ("words", "says"),
     [
         (("--name", ""), "--name: it is empty"),
-        (("--time-limit", "20"), "20 s is too short for a storm and two acts of 12 s; take"),
+        (
+            ("--time-limit", "20"),
+            "--time-limit (in a plan, [time] limit_s): 20 s is too short for a storm and two acts of 12 s; take",
+        ),
         (
             ("--schedule", "{tmp}/broken.json"),
             "broken.json: this is not JSON, so not a schedule, at line 1, column 2\n",
         ),
+        (("--system", "nats", "--time-limit", "60"), "60 s is too short"),
         (("--hosts", "lab:2"), "onethrone: an election needs at least 3 participants"),
         (("--plan", "{tmp}/plan.toml"), "nowhere.json: No such file"),
     ],
@@ -96,6 +100,15 @@ def test_a_run_that_was_interrupted_is_no_failure_of_the_harness(tmp_path: Path)
         for ended in (("interrupted by SIGTERM", True), ("interrupted", True), ("no host is left", False), ("", False))
     ]
     assert said == ["Interrupted by SIGTERM.", "Interrupted.", "The harness failed: no host is left", verdict.summary]
+
+
+@pytest.mark.parametrize(("system", "length_s"), [("onethrone", 60), ("etcd", 60), ("nats", 180)])
+def test_without_a_time_limit_the_system_chooses_the_length(
+    capsys: pytest.CaptureFixture[str], system: str, length_s: int
+) -> None:
+    with pytest.raises(SystemExit, match="0"):
+        main(["run", "--hosts", "lab:3", "--system", system, "--dry-run"])
+    assert f"faults in {length_s} s" in capsys.readouterr().out
 
 
 def test_the_shortest_time_that_the_help_names_is_enough_and_a_second_less_is_not() -> None:

@@ -109,6 +109,7 @@ class Nats:
             "nats",
             claims,
             detect_s=ELECTION_S,
+            run_s=20 * ELECTION_S,
             epoch_word="term",
             many_leaders=True,
             settings={"streams": settings.streams, "version": settings.version, "sha256": self._sha256},
