@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import UsageError
+from harness.plan.durations import seconds
 from harness.replay.run import replay_run
 from harness.replay.server import JOURNAL, Moment, Times, input_in_words, moments
 from node.agent.journal import Entry, JournalError, Start, digest
@@ -24,23 +25,25 @@ Ask = Callable[[str], str]
 
 
 class Bound:
-    """A place in a journal: a run time ("12.5s" or "12.5"), or a line ("line:812")."""
+    """A place in a journal: a run time ("12.5", "12.5s" or "1m"), or a line ("line:812")."""
 
     def __init__(self, text: str, option: str) -> None:
         self.text = text
         self.line: int | None = None
         self.ns = 0
+        if text.startswith("-"):
+            raise UsageError(f"{option} {text!r}: a run begins at 0 s; give a run time from there on, such as 12.5s")
         try:
             if text.startswith("line:"):
                 self.line = int(text.removeprefix("line:"))
+            elif (time_s := seconds(text)) is not None:
+                self.ns = round(time_s * 1e9)
             else:
-                self.ns = round(float(text.removesuffix("s")) * 1e9)
+                raise ValueError(text)
         except (ValueError, OverflowError):
             raise UsageError(f"{option} {text!r}: give a run time such as 12.5s, or a line such as line:812") from None
         if self.line is not None and self.line < 1:
             raise UsageError(f"{option} {text!r}: a journal's first line is line:1; give that or a later one")
-        if self.ns < 0:
-            raise UsageError(f"{option} {text!r}: a run begins at 0 s; give a run time from there on, such as 12.5s")
 
     def is_before(self, line: int, time: int | None) -> bool:
         """Whether the place lies before the input at `line`, whose run time is `time`."""

@@ -20,6 +20,7 @@ from harness.cli.replay import replay
 from harness.replay.messages import exchange
 from harness.replay.run import replay_run
 from harness.replay.server import Times
+from harness.replay.walk import Bound
 from harness.systems.zookeeper.settings import ZooKeeperSettings
 from harness.workloads.base import ClientError
 from tests.ensembles import Servers
@@ -444,3 +445,7 @@ def test_times_are_mapped_between_the_transitions_of_a_life() -> None:
     assert times.at(10, 5) is None
     times.add(5, 7000)
     assert times.at(12, 6) == 7001
+
+
+def test_a_run_time_is_written_like_any_other_duration() -> None:
+    assert [Bound(text, "--until").ns / 1e9 for text in ("0", "12.5s", "1m", "2h")] == [0, 12.5, 60, 7200]
