@@ -16,7 +16,7 @@ from harness.plan.schema import Plan, ensemble_of, system_of
 from harness.runs import drawing, scheduling
 from harness.runs.attaching import attach
 from harness.systems.attached import AttachedSystem
-from harness.systems.base import Asked, Ensemble, Place, System, events_of
+from harness.systems.base import Ensemble, Place, System, events_of
 from nemesis import grudges, storm
 from nemesis.faults import KINDS, Fault
 from nemesis.schedule import Schedule
@@ -40,18 +40,15 @@ def dry_run(plan: Plan) -> DryRun:
     given, left_out = scheduling.given_schedule(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
     system, ensemble = system_there(plan, directory)
-    if given is None:
-        able = {"", *USUAL, *(KINDS[kind].needs for kind in plan.nemesis.kinds)}
-        life = system.life()
-        if isinstance(life, Asked) and all(map(life.step_down, ensemble.places)):
-            able.add(storm.ASKING)
-        schedule, left_out = scheduling.draw(plan, system, able, ensemble)
-    else:
+    if given is not None:
         drawing.check_events(given, events_of(system), plan.nemesis.schedule)
-        schedule = given
+    kinds = plan.nemesis.kinds if given is None else [fault.kind for fault in given.faults]
+    assumed = dict.fromkeys([*USUAL, *(KINDS[kind].needs for kind in kinds)], "")
+    abilities = scheduling.usable(dict.fromkeys(ensemble.places, assumed), system)
+    schedule, over_limits = scheduling.choose(plan, system, ensemble, abilities, given)
     lines = [*_on_hosts(plan, system, ensemble, directory), "", *_in_time(schedule)]
-    if left_out:
-        lines.append(f"Left out: {left_out}.")
+    if left_out or over_limits:
+        lines.append(f"Left out: {left_out or over_limits}.")
     if given is None:
         lines += ["", "Hosts that cannot do one of these faults get another schedule. To run exactly this one, save it"]
         lines.append("with --dry-run --json, and give the file to --schedule.")

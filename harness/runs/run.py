@@ -59,7 +59,7 @@ from harness.runs.conductor import ConductorOnHosts
 from harness.runs.fleet import Fleet
 from harness.runs.observer import Observer
 from harness.systems.attached import AttachedSystem
-from harness.systems.base import Asked, Ensemble, Place, System, WithData, events_of
+from harness.systems.base import Ensemble, Place, System, events_of
 from harness.watch import screen
 from harness.watch.progress import LogFile, Progress
 from harness.workloads.registers import Workload
@@ -203,7 +203,7 @@ class _HostsRun:
         with cluster(self.plan, self.progress, keep=self.keep) as found:
             directory = f"{self.plan.hosts.directory}/{self.folder.path.parent.name}-{self.folder.path.name}"
             system, ensemble = self.system(found, directory)
-            hosts = _less(found, system)
+            hosts = dataclasses.replace(found, abilities=scheduling.usable(found.abilities, system))
             schedule, left_out = scheduling.choose(self.plan, system, ensemble, hosts.abilities, given)
             if left_out:
                 self.progress.say(f"left out of the schedule, to keep to its limits: {left_out}")
@@ -411,27 +411,6 @@ def hindrances(hosts: Cluster, system: System) -> dict[str, str]:
     for problem in found.problems:
         why.setdefault(problem.host, []).append(problem.what)
     return {host: "; ".join(sentences) for host, sentences in why.items()}
-
-
-def _less(hosts: Cluster, system: System) -> Cluster:
-    """The hosts, less the abilities that no kind of fault that makes sense for the system has a use for.
-
-    Some abilities are the system's as well: its leader can be asked to step down, its data is in a folder of its own.
-    """
-    life, name_of = system.life(), system.profile().name
-    abilities = {}
-    for name, able in hosts.abilities.items():
-        cannot = system.cannot(name)
-        needed = {kind.needs for of_kind, kind in KINDS.items() if of_kind not in cannot}
-        reasons = {KINDS[kind].needs: why for kind, why in cannot.items() if kind in KINDS}
-        refused = {needs: why for needs, why in reasons.items() if needs and needs not in needed}
-        own = {}
-        if not (isinstance(life, WithData) and life.data(name)):
-            own[storm.MOUNT] = own[storm.DEVICE_MAPPER] = f"{name_of} does not say where its data is"
-        asking = isinstance(life, Asked) and life.step_down(name)
-        own[storm.ASKING] = "" if asking else f"{name_of} has no way to ask its leader to step down"
-        abilities[name] = {**able, **own, **refused}
-    return dataclasses.replace(hosts, abilities=abilities)
 
 
 def _used(hosts: Cluster, schedule: Schedule) -> Cluster:

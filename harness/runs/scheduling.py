@@ -16,8 +16,9 @@ from harness import UsageError
 from harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
 from harness.results.run_op import run_value
 from harness.runs import drawing
-from harness.systems.base import Ensemble, System, events_of
+from harness.systems.base import Asked, Ensemble, System, WithData, events_of
 from nemesis import schedule as schedules
+from nemesis import storm
 from nemesis.faults import KINDS, apart
 from nemesis.limits import NO_LIMITS, Limits, within
 from nemesis.schedule import Schedule, ScheduleError, TooShort
@@ -67,6 +68,27 @@ def given_schedule(plan: Plan) -> tuple[Schedule | None, str]:
             remedy="Leave these faults out, or change the limits (--max-down, --never).",
         )
     return schedule, left_out
+
+
+def usable(of_hosts: Abilities, system: System) -> dict[str, dict[str, str]]:
+    """The hosts' abilities, without those that no fault can use on this system.
+
+    Some abilities are the system's as well: its leader can be asked to step down, its data is in a folder of its own.
+    """
+    life, name_of = system.life(), system.profile().name
+    abilities = {}
+    for name, able in of_hosts.items():
+        cannot = system.cannot(name)
+        needed = {kind.needs for of_kind, kind in KINDS.items() if of_kind not in cannot}
+        reasons = {KINDS[kind].needs: why for kind, why in cannot.items() if kind in KINDS}
+        refused = {needs: why for needs, why in reasons.items() if needs and needs not in needed}
+        own = {}
+        if not (isinstance(life, WithData) and life.data(name)):
+            own[storm.MOUNT] = own[storm.DEVICE_MAPPER] = f"{name_of} does not say where its data is"
+        asking = isinstance(life, Asked) and life.step_down(name)
+        own[storm.ASKING] = "" if asking else f"{name_of} has no way to ask its leader to step down"
+        abilities[name] = {**able, **own, **refused}
+    return abilities
 
 
 def choose(plan: Plan, system: System, ensemble: Ensemble, abilities: Abilities, given: Schedule | None) -> Chosen:

@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
+import pytest
+
+from harness import UsageError
 from harness.plan.hosts import HostsPlan
-from harness.plan.schema import Plan
+from harness.plan.schema import NemesisPlan, Plan
 from harness.runs.dry_run import dry_run
+from nemesis.faults import Fault
+from nemesis.schedule import Schedule
 
 
 def test_faults_that_only_some_systems_can_suffer_are_drawn_as_for_the_run_itself() -> None:
@@ -16,3 +23,12 @@ def test_faults_that_only_some_systems_can_suffer_are_drawn_as_for_the_run_itsel
 
     assert "step-down" in kinds("onethrone")
     assert "step-down" not in kinds("zookeeper")
+
+
+@pytest.mark.parametrize("given", [False, True])
+def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: Path, given: bool) -> None:
+    file = tmp_path / "schedule.json"
+    Schedule(1, 3, 20.0, 1.0, 9.0, 14.0, (Fault("f1", "step-down", 2.0, 1.0, "leader"),)).save(file)
+    nemesis = NemesisPlan(schedule=str(file)) if given else NemesisPlan(kinds=("step-down",))
+    with pytest.raises(UsageError, match="has no way to ask its leader to step down"):
+        dry_run(Plan(system="zookeeper", hosts=HostsPlan(lab=3), nemesis=nemesis))
