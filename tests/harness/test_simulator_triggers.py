@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from checker.history import Op
 from harness import UsageError
+from harness.replay.run import replay_run
+from harness.shrink import shrink
 from harness.simulator.knobs import Knobs
 from harness.simulator.run import simulate
 from harness.simulator.simulated_run import SimulatedRun
 from nemesis.faults import Fault, When
-from nemesis.schedule import Schedule
+from nemesis.schedule import Schedule, load
 
 LEADER_DIES = Fault("f1", "kill", 2.0, 2.0, "leader")
 ACCEPTED = When("epoch accepted", within_s=5.0)
@@ -34,6 +38,25 @@ def test_a_bug_that_only_a_crash_at_one_instant_shows_is_found_by_a_trigger() ->
         assert run_of(LEADER_DIES, at_the_instant, seed=seed, bug="promise-after-answer").broken == ["epochs", "stored"]
         assert run_of(LEADER_DIES, at_some_time, seed=seed, bug="promise-after-answer").broken == []
         assert run_of(LEADER_DIES, at_the_instant, seed=seed).valid is True
+
+
+def test_a_vote_lost_on_a_trigger_is_found_shrunk_with_its_trigger_and_replayed(tmp_path: Path) -> None:
+    voter_dies = Fault("f2", "kill", 1.5, 1.0, "reporter", when=When("vote granted", within_s=5.0))
+    harmless = Fault("f3", "pause", 6.0, 0.5, "follower"), Fault("f4", "pause", 7.0, 0.5, "leader")
+    bug, file = "promise-after-answer", tmp_path / "schedule.json"
+    found = run_of(voter_dies, LEADER_DIES, *harmless, bug=bug)
+    assert "stored" in found.broken
+
+    found.schedule.save(file)
+    shrunk = shrink(file, tmp_path / "small", bug=bug, promise="stored", say=lambda text: None)
+    left = load(shrunk.folder / "schedule.json").faults
+    assert len(left) <= 3
+    assert [fault.when.event for fault in left if fault.when] == ["vote granted"]
+
+    replayed = replay_run(shrunk.folder)
+    assert replayed.same
+    assert replayed.verdict is not None
+    assert "stored" in replayed.verdict.broken
 
 
 def test_a_fault_begins_exactly_so_long_after_the_nth_event() -> None:
