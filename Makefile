@@ -4,7 +4,7 @@
 #   make compiled   the inner loop of simulations, in C: twice as many seeds a second
 #   make referee  the checkers against the referee on a million random histories, two hours of two cores
 #   make night   campaigns with places that fail in every way, RUNS runs: two hours
-#   make findings  the schedules of docs/findings.md, three times each: 15 minutes
+#   make findings  the schedules of docs/findings.md, three times each: about 25 minutes
 #   make failover  measure the table of docs/failover.md, on a quiet machine: 80 minutes; goes on where it was
 #   make vms     virtual machines as hosts, with every kind of fault: 20 minutes without KVM
 #   make attach  faults on ZooKeeper ensembles that systemd and podman run, and everything as it was after them: 12 minutes

@@ -55,7 +55,7 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic in new version
     type=click.IntRange(0, 65_535),
     help="Maximum number of events out of the usual order. Default: no limit.",
 )
-@click.option("--bug", default="", metavar="NAME", help="Plant this bug in every server.")
+@click.option("--bug", default="", metavar="NAME", show_default=False, help="Plant this bug in every server.")
 @click.option("--until", metavar="10m", type=Duration(), help="Stop after this long. Default: no limit.")
 @click.option("--memory", "memory_max", metavar="4G", type=Size(), default="4G", help="Stop above this much memory.")
 @click.option(

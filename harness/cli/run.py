@@ -61,15 +61,16 @@ from nemesis.schedule import SEED_MAX
 @click.option(
     "--kinds",
     metavar="A,B",
-    help="Inject only these kinds of fault, also of a given --schedule. Default: all that the hosts can do.",
+    help="Inject only these kinds of fault; this also filters a --schedule. Default: the usual kinds that the hosts "
+    "and the system support. Others, such as disk-full and freeze, must be named.",
 )
 @RESULTS
 @click.option("--name", help="Name of the run's folder in the results. Default: the system's name.")
 @click.option(
     "--system",
-    metavar="NAME|HOST=NAME",
-    help="The system under test: an installed one, or your own plug-in as MODULE:CLASS. To mix systems, give some "
-    "hosts another one: zookeeper,n3=onethrone. Default: the plan's, or onethrone.",
+    metavar="SYSTEM",
+    help="The system under test: NAME, NAME@VERSION, a file such as ./thing.toml, or a plug-in as MODULE:CLASS. To mix "
+    "systems, add HOST=NAME: zookeeper,n3=onethrone. Default: the plan's, or onethrone.",
     shell_complete=systems.complete,
 )
 @click.option(

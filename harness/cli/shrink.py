@@ -64,8 +64,8 @@ NAME = "shrunk"
 @click.option(
     "--explain/--no-explain",
     default=True,
-    help="Say when the smallest case's failure became inevitable, and what the nearest passing run does"
-    " otherwise. It takes seconds. Default: explain.",
+    help="Explain when the smallest case's failure became inevitable, and how the nearest passing run differs."
+    " This takes a few seconds.",
 )
 @OWN_HOSTS
 @RESULTS

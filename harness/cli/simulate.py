@@ -77,8 +77,8 @@ NEVER_SHOWN_MAX = 8
 @click.option(
     "--explain/--no-explain",
     default=True,
-    help="Show in a failing run's report when the failure became inevitable, and what the nearest passing run did"
-    " otherwise. It takes seconds. Default: explain.",
+    help="Explain in the report when a failure became inevitable, and how the nearest passing run differs."
+    " This takes a few seconds.",
 )
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Number of processes. Default: one per core.")
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
