@@ -46,7 +46,7 @@ class Child:
         self.pid = self._process.pid
 
     def allow(self, seconds: float, doing: str) -> None:
-        """It has so long from now, for what it does now."""
+        """Sets the deadline of the child's current step, in seconds from now."""
         self._until = time.monotonic() + seconds
         self._doing = f"{doing} took longer than {seconds:g} s"
 

@@ -54,7 +54,7 @@ AFTER_S = 900.0
 REPORT_S = 300.0
 """For the report to be written."""
 TRIES = 3
-"""So often a batch is started without any seed of it coming to an end."""
+"""Maximum number of times that a batch is started without finishing a seed."""
 INTERRUPTED = "interrupted"
 
 

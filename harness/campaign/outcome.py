@@ -19,7 +19,7 @@ from harness.campaign.signature import Signature
 
 FILE = "outcome.json"
 LISTED_MAX = 50
-"""So many failing runs of a batch are told of one by one; all are counted, in `groups`."""
+"""Maximum number of a batch's failing runs that are reported individually; all are counted, in `groups`."""
 
 
 class Failure(msgspec.Struct, omit_defaults=True):

@@ -98,7 +98,7 @@ class InSimulator(msgspec.Struct, frozen=True):
     """What is simulated beside them."""
 
     processes: Annotated[int, Meta(ge=0, le=1024)] = 1
-    """So many at once; 0: nothing is simulated."""
+    """Number of parallel processes; 0: nothing is simulated."""
     batch: Annotated[int, Meta(ge=1, le=10_000)] = 50
     """Seeds of one process, one after the other."""
     limit_s: Annotated[float, Meta(ge=20, le=DAY_S)] = 60.0
@@ -140,7 +140,7 @@ class Canary(msgspec.Struct, frozen=True):
     system: ClassVar[str] = "onethrone"
     """The system whose servers can have it."""
     every: Annotated[int, Meta(ge=1, le=10**9)] = 100
-    """It flies first, until it is found, and then again after so many runs of a place."""
+    """Number of runs between canaries in a place.  The canary also runs first, until it is found."""
 
 
 class Deadlines(msgspec.Struct, frozen=True):
@@ -218,7 +218,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     retention: Retention = Retention()
     notify: Notify = Notify()
     report_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 60.0
-    """The report is written again after so many seconds, while the campaign goes on."""
+    """Seconds between updates of the report while the campaign runs."""
     fail_on_complaints: bool = False
     """Whether the campaign is invalid when servers themselves reported errors, though no promise was broken."""
 

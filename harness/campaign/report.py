@@ -30,7 +30,7 @@ from harness.results.rerun import rerun_command
 from harness.simulator import marks
 
 BUCKETS, BUCKET_S = 96, 20.0
-"""Bars of the picture over time: at most so many, none narrower."""
+"""Maximum number and minimum width of the bars in the chart over time."""
 SLOWEST = 12
 COMMON = 12
 WORDS = ("valid", "cut", "unknown", "planted", "invalid")

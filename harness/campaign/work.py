@@ -56,7 +56,7 @@ class WorkSpec(msgspec.Struct):
 
     job: Job
     kept: dict[str, int] = {}
-    """Key of a signature -> so many folders of its runs are kept already."""
+    """Key of a signature -> number of its runs' folders that are already kept."""
 
 
 class Line(msgspec.Struct, omit_defaults=True):

@@ -45,17 +45,17 @@ RUNS, RUNS_MAX = 3, 1000
     help="Install each version with this shell command, which contains {version} and prints the version's settings "
     "as KEY=VALUE lines. Default: fetch releases from PyPI.",
 )
-@click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Runs of each release that is tried.  [default: 3]")
+@click.option("--runs", type=click.IntRange(1, RUNS_MAX), help="Number of runs per release.  [default: 3]")
 @click.option(
     "--promise", metavar="NAME", help="The promise that a bad release breaks. Default: the first that RUN broke."
 )
 @click.option(
     "--system",
     metavar="NAME",
-    help="The system under test. A schedule needs it, a run's folder does not.",
+    help="The system under test. Default: the one in RUN's plan.",
     shell_complete=systems.complete,
 )
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use hosts that exist.")
+@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use existing hosts.")
 @OWN_HOSTS
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
 @RESULTS
@@ -75,7 +75,7 @@ def bisect(
     as_json: bool,
     quiet: bool,
 ) -> int:
-    """Run the schedule of a failed run with several releases, to find the one that made the difference.
+    """Run the schedule of a failed run with several releases, to find the one that fixed or introduced the bug.
 
     RUN is a run's folder, or a schedule with --system, --hosts and --promise.
 

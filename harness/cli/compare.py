@@ -17,13 +17,13 @@ from harness.results import exits
 @click.argument("after", type=click.Path(path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="Print the comparison as one JSON object.")
 def compare(before: Path, after: Path, as_json: bool) -> int:
-    """Compare two campaigns: new and gone failures, coverage, and times without a leader.
+    """Compare two campaigns: failures that appeared or disappeared, coverage, and times without a leader.
 
     \b
       onethrone compare results/night/20261220T210000Z results/night/latest
 
-    Exits with 1 if there is a new failure or a leader comes later, 2 if the later night could not have shown it, and 0
-    if nothing got worse.
+    Exits with 1 if there is a new failure or elections got slower, 2 if the later campaign covered too little to tell,
+    and 0 if nothing got worse.
     """
     from harness.campaign import compare as nights
 

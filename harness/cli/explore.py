@@ -48,8 +48,8 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic in new version
 @click.option("--servers", type=click.IntRange(2, 7), default=3, help="Number of servers.")
 @click.option("--crashes", type=click.IntRange(0, 9), default=0, help="Maximum number of crashes.")
 @click.option("--partitions", type=click.IntRange(0, 9), default=0, help="Maximum number of partitions.")
-@click.option("--epochs", type=click.IntRange(1, 99), default=2, help="Do not go on where a later epoch begins.")
-@click.option("--writes", type=click.IntRange(0, 9), default=0, help="Maximum number of writes of clients.")
+@click.option("--epochs", type=click.IntRange(1, 99), default=2, help="Highest epoch to explore.")
+@click.option("--writes", type=click.IntRange(0, 9), default=0, help="Maximum number of client writes.")
 @click.option(
     "--reorderings",
     type=click.IntRange(0, 65_535),

@@ -55,7 +55,7 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
 )
 @click.option("--rounds", type=click.IntRange(1, ROUNDS_MAX), help="Repeat each fault this many times.  [default: 20]")
 @click.option(
-    "--hosts", metavar="lab:N|A,B,C", default="lab:3", help="Make N throw-away hosts (lab:N), or use hosts that exist."
+    "--hosts", metavar="lab:N|A,B,C", default="lab:3", help="Make N throw-away hosts (lab:N), or use existing hosts."
 )
 @SSH_CONFIG
 @SSH

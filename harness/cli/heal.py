@@ -26,13 +26,11 @@ WORDS = {
 
 
 @click.command()
-@click.option("--hosts", "words", metavar="A,B,C", help="The hosts. Without it, all that the config of -F names.")
+@click.option("--hosts", "words", metavar="A,B,C", help="The hosts. Default: every host in the -F config.")
 @SSH_CONFIG
 @SSH
-@click.option("--force", is_flag=True, help="End runs that are at work, too.")
-@click.option(
-    "--directory", default=STATE_DIRECTORY, help="The folder on each host that has the folders of runs in it."
-)
+@click.option("--force", is_flag=True, help="Also stop active runs.")
+@click.option("--directory", default=STATE_DIRECTORY, help="The folder on each host that holds the runs' folders.")
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 def heal(
     words: str | None,
@@ -44,8 +42,8 @@ def heal(
 ) -> int:
     """Undo everything that runs did to your hosts: faults, servers, files.
 
-    A run that is at work is named and left alone, unless you add --force. Exits with 254 then, and with 255 if
-    something cannot be undone.
+    Without --force, active runs are listed and left alone, and the exit code is 254. It is 255 if something
+    cannot be undone.
 
     \b
       onethrone heal --hosts n1,n2,n3

@@ -35,7 +35,7 @@ def hosts() -> None:
 
 
 @hosts.command(short_help="Check each host, from SSH to its kernel.")
-@click.option("--hosts", "words", metavar="lab:N|A,B,C", help="The hosts. Without it, all that the config of -F names.")
+@click.option("--hosts", "words", metavar="lab:N|A,B,C", help="The hosts. Default: every host in the -F config.")
 @SSH_CONFIG
 @click.option(
     "--plan",
@@ -112,7 +112,7 @@ def up(words: str, directory: Path, as_json: bool) -> None:
 def down(directory: Path | None, as_json: bool) -> None:
     """Remove hosts that were made on this machine, completely.
 
-    Without --dir, remove the only ones that are up and not in use.
+    Without --dir, remove the set of hosts that is up and idle, if there is only one.
     """
     end(directory, registry.schemes(), as_json, "hosts")
 

@@ -13,7 +13,7 @@ from harness.hosts.provision.images import Image, Recipe, built
 
 @click.group()
 def images() -> None:
-    """Build, list and remove the images of Debian that containers are made of.
+    """Build, list and remove the Debian images for containers and virtual machines.
 
     A run builds the image that it needs, if it is not there.
 
@@ -28,9 +28,9 @@ def images() -> None:
 @click.argument("recipe", default="", metavar="[RELEASE+PACKAGE]")
 @JSON
 def build(recipe: str, as_json: bool) -> None:
-    """Build an image now, and not when a run needs it.
+    """Build an image now, before a run needs it.
 
-    A release is bookworm (the default) or trixie. Both it and packages may be left out.
+    A release is bookworm (the default) or trixie. The release and the packages are optional.
     """
     _show([Image(Recipe.parse(recipe).folder())], as_json)
 

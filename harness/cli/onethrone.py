@@ -74,9 +74,7 @@ _ENTRIES = (
     _CommandEntry(
         "shrink", "harness.cli.shrink", "shrink_command", "Find the smallest schedule that breaks the same promise."
     ),
-    _CommandEntry(
-        "bisect", "harness.cli.bisect", "bisect", "Find the release in which a failure was fixed, or first came up."
-    ),
+    _CommandEntry("bisect", "harness.cli.bisect", "bisect", "Find the release that fixed or introduced a bug."),
     _CommandEntry(
         "serve", "harness.cli.serve", "serve", "Show runs and campaigns in a browser, including those in progress."
     ),
@@ -92,8 +90,8 @@ _ENTRIES = (
     _CommandEntry("lab", "harness.cli.lab", "lab", "Make throw-away hosts on this machine."),
     _CommandEntry("hosts", "harness.cli.hosts", "hosts", "Check what hosts can do; make hosts that outlive a run."),
     _CommandEntry("heal", "harness.cli.heal", "heal", "Undo everything that runs did to your hosts."),
-    _CommandEntry("images", "harness.cli.images", "images", "Build, list and remove what containers are made of."),
-    _CommandEntry("system", "harness.cli.system", "system", "Try the TOML file of a system of your own."),
+    _CommandEntry("images", "harness.cli.images", "images", "Build, list and remove images for containers and VMs."),
+    _CommandEntry("system", "harness.cli.system", "system", "Check a TOML file that describes your system."),
     _CommandEntry("completion", "harness.cli.completion", "completion", "Set up tab completion in your shell."),
 )
 _COMMANDS = {entry.name: entry for entry in _ENTRIES}

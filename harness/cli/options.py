@@ -37,7 +37,7 @@ OWN_HOSTS = click.option(
     "--yes-i-own-these-hosts",
     "own_hosts",
     is_flag=True,
-    help="Allow faults on hosts that Onethrone did not make. Their owner has to agree, and you say so.",
+    help="Allow faults on hosts that Onethrone did not make. You confirm that you have the owner's permission.",
 )
 
 

@@ -24,7 +24,7 @@ NAME = "preflight"
 
 @click.command()
 @click.option("--plan", "plan_path", type=click.Path(path_type=Path), help="Take hosts and system from this plan.")
-@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use hosts that exist.")
+@click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use existing hosts.")
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS
@@ -69,7 +69,7 @@ def preflight(
       onethrone preflight --plan cluster.toml
 
     The result says which promises held, and how long the cluster had no leader.  The faults: kill, pause and cut off
-    the leader; cut off a follower; let a follower no longer hear the leader; kill all servers at once.  It takes one to
+    the leader; cut off a follower; stop a follower from hearing the leader; kill all servers at once.  It takes one to
     five minutes.
     """
     from harness.runs import preflight as flights

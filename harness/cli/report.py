@@ -23,12 +23,12 @@ from harness.results.rerun import report_path, rerun_command
     "form",
     type=click.Choice(["html", "md"]),
     default="html",
-    help="md: print Markdown for an issue tracker, also of a campaign.",
+    help="md: print a run or a campaign as Markdown, for an issue tracker.",
 )
 @click.option(
     "--out",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="The file to write. Default: report.html in the run's folder; of Markdown, standard output.",
+    help="The file to write. Default: report.html in the run's folder; for Markdown, standard output.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
 def report(path: Path, form: str, out: Path | None, as_json: bool) -> None:

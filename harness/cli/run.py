@@ -32,7 +32,7 @@ from nemesis.schedule import SEED_MAX
 @click.option(
     "--plan", "plan_path", type=click.Path(path_type=Path), help="Carry out this plan. The options below override it."
 )
-@click.option("--hosts", metavar="lab:N|containers:N|A,B,C", help="Make N throw-away hosts, or use hosts that exist.")
+@click.option("--hosts", metavar="lab:N|containers:N|A,B,C", help="Make N throw-away hosts, or use existing hosts.")
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS
@@ -43,7 +43,7 @@ from nemesis.schedule import SEED_MAX
     type=click.IntRange(1, 99),
     help="Never let faults break more than N servers at the same time. Default: no limit.",
 )
-@click.option("--never", metavar="HOST", multiple=True, help="Do nothing on this host. May be given several times.")
+@click.option("--never", metavar="HOST", multiple=True, help="Keep faults off this host. May be given several times.")
 @click.option(
     "--time-limit",
     metavar="60s",
@@ -56,7 +56,7 @@ from nemesis.schedule import SEED_MAX
     "--schedule",
     metavar="PATH",
     type=RunPath(),
-    help="Repeat this schedule; of a run's folder its plan as well, on --hosts if they are given.",
+    help="Repeat this schedule. Given a run's folder, reuse its plan too; --hosts overrides the hosts.",
 )
 @click.option(
     "--kinds",

@@ -22,7 +22,7 @@ from harness.runs import signals
 def serve(results: Path, host: str, port: int) -> None:
     """Show runs and campaigns in a browser, including those in progress.
 
-    It never writes.  It answers only this machine, unless you give --host.  Then anybody who can reach that address
+    The server is read-only, and local by default.  With --host, anybody who can reach that address
     can read every result.  Ctrl-C stops it.
 
     \b

@@ -92,8 +92,8 @@ def shrink_command(
     RUN is a run's folder, simulated or from hosts, or a schedule.  Ctrl-C stops the search and keeps the
     best case so far.
 
-    The search is done in the simulator. A run of another system than our own is shrunk on hosts, by running its
-    schedule again with fewer faults. To go on with that later, give the same --out.
+    The search uses the simulator for our own server. For other systems it reruns the schedule on hosts, with
+    fewer faults each time. To resume such a search, give the same --out.
 
     \b
       onethrone shrink results/latest

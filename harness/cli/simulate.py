@@ -43,7 +43,7 @@ NEVER_SHOWN_MAX = 8
 @click.option(
     "--seed", type=click.IntRange(0, SEED_MAX), help="Run this seed, and keep its folder whatever the verdict."
 )
-@click.option("--seeds", metavar="A:B", help="Run seeds A to B-1, and keep those that fail. Without B: no end.")
+@click.option("--seeds", metavar="A:B", help="Run seeds A to B-1, and keep those that fail. Omit B for no limit.")
 @click.option("--until", metavar="10m", type=Duration(), help="Start no new seeds after this long. Default: no limit.")
 @click.option("--servers", type=click.IntRange(3, 99), help="Number of servers. Default: 5, or the schedule's.")
 @click.option(
@@ -72,7 +72,7 @@ NEVER_SHOWN_MAX = 8
 @click.option(
     "--branches",
     metavar="12.5:7,30:2",
-    help="Draw all chance anew at these seconds, from these seeds: a run that a search found.",
+    help="Switch to these random seeds at these times, to repeat a run that a search found.",
 )
 @click.option(
     "--explain/--no-explain",
@@ -106,7 +106,7 @@ def simulate_command(
     as_json: bool,
     quiet: bool,
 ) -> int:
-    """Run our election server in a simulator: the same protocol core, a minute in less than a fifth of a second.
+    """Run our election server in a simulator: a simulated minute of the same protocol core takes under 0.2 s.
 
     \b
       onethrone simulate --seed 7

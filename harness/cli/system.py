@@ -25,7 +25,7 @@ LAST_SHOWN = 5
 
 @click.group()
 def system() -> None:
-    """Try the TOML file of a system.
+    """Check a TOML file that describes your system.
 
     \b
       onethrone system check thing.toml --start 10s
@@ -35,15 +35,13 @@ def system() -> None:
 
 @system.command(short_help="Check a system's file, and try it on a log or on this machine.")
 @click.argument("path", type=click.Path(path_type=Path))
-@click.option("--log", "log_path", type=click.Path(path_type=Path), help="Try every pattern on this log of a server.")
-@click.option(
-    "--server", type=click.IntRange(1, 99), default=1, help="The number of the server whose log it is, from 1 on."
-)
+@click.option("--log", "log_path", type=click.Path(path_type=Path), help="Try every pattern on this server log.")
+@click.option("--server", type=click.IntRange(1, 99), default=1, help="Which server wrote the log, counting from 1.")
 @click.option(
     "--start", "start_s", metavar="10s", type=Duration(), help="Start a single server on this machine for this long."
 )
 def check(path: Path, log_path: Path | None, server: int, start_s: float | None) -> int:
-    """Check a system's file.  With --log or --start, show which lines say what, and which patterns never matched.
+    """Check a system's file.  With --log or --start, show how each line is read, and which patterns never matched.
 
     Exits with 2 if no line shows a leader.
     """

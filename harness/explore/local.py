@@ -108,7 +108,7 @@ class LocalState:
 
 class LocalStep(NamedTuple):
     """`names` has the new label of each connection that was open before or was dialled, and GONE.  A server that dies
-    after so many of the effects is in the state `dead_after`, and has performed what the core asked for `up_to`."""
+    after some of the effects is in the state `dead_after`, and has performed what the core asked for `up_to`."""
 
     after: int
     effects: tuple[tuple[Any, ...], ...]

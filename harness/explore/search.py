@@ -160,7 +160,7 @@ class Exploration:
     def run(
         self, confirm: Callable[[list[int]], bool], go_on: Callable[[], bool], reorderings: int | None = None
     ) -> None:
-        """Searches until a promise is broken, no state with up to so many reorderings is left, or `go_on` says no.
+        """Searches until a promise is broken, no state within the limit of reorderings is left, or `go_on` says no.
 
         It may be called again after that.  `confirm` is given the choices of a way that looks wrong, and says whether
         a promise was broken on it.

@@ -42,7 +42,7 @@ from harness.report.ops import Lines
 from harness.results import files
 
 CONTEXT_OPS = 12
-"""So many ops before and after each proof are in the page at least."""
+"""Minimum number of ops that the page includes before and after each proof."""
 PROOFS_MAX = 120
 """The most ops shown as proof, over all violations: a broken run may violate a promise in every second of an hour."""
 ROWS_MAX = 100

@@ -68,7 +68,7 @@ def completed(futures: Iterable[Future[T]]) -> Iterator[Future[T]]:
 
 
 def on_all(do: Callable[[Each], T], of: Collection[Each], at_once: int = 10) -> list[T]:
-    """What `do` returns of each, in their order, from so many threads.  After the first failure, which is raised, and
+    """The result of `do` for each item, in order, from a thread pool.  After the first failure, which is raised, and
     after a signal, no more are begun."""
     with ThreadPoolExecutor(at_once) as pool:
         futures = [pool.submit(do, each) for each in of]

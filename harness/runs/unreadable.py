@@ -19,7 +19,7 @@ def shown(text: str) -> str:
 
 
 def nests(value: Any, levels: int = LEVELS_MAX) -> bool:
-    """Whether it nests deeper than so many levels."""
+    """Whether it nests deeper than the given number of levels."""
     if not isinstance(value, dict | list | tuple):
         return False
     inner = value.values() if isinstance(value, Mapping) else value

@@ -34,7 +34,7 @@ LOOK_AGAIN_S = 1.0
 """Requests that come closer together get the same rows."""
 
 QUIET_S = 60.0
-"""A history that has not grown for so long is not growing: servers and clients say something each second."""
+"""Seconds without growth after which a history counts as idle: servers and clients report every second."""
 
 FILE_MAX = 64 << 20
 LINE_MAX = 1 << 20

@@ -16,7 +16,7 @@ NIGHTS_MAX = 60
 """Maximum number of nights of a campaign, the latest ones."""
 CAMPAIGNS_MAX = 20
 BARS_MIN = 14
-"""A picture has room for so many nights at least, so that one night does not fill it."""
+"""Minimum number of nights that a chart has room for, so that one night does not fill it."""
 
 WORLDS = {"hosts": "on hosts", "simulator": "in the simulator"}
 

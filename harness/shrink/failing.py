@@ -149,7 +149,7 @@ class Failing:
         return self._ended(case, seed, "").valid
 
     def foresee(self, cases: Sequence[Case], seeds: int = SEEDS) -> None:
-        """These may be asked for next, in this order, each on so many seeds."""
+        """These may be asked for next, in this order, each on the given number of seeds."""
         for future in self._ahead.values():
             future.cancel()
         self._ahead.clear()

@@ -34,7 +34,7 @@ from node import bugs
 
 STORY = "story.txt"
 WORLDS_MAX = 500
-"""So many are searched for one in which a schedule breaks a promise, with half of the budget at most."""
+"""Maximum number of seeds to search for one that breaks the promise, using at most half of the budget."""
 LINE_EVERY_S = 5.0
 
 

@@ -46,7 +46,7 @@ class SimulatedClock:
         return self.lead + true * self.rate_ordinary // ORDINARY
 
     def bend(self, true: int, rate: int, ahead: int = 0) -> None:
-        """From now on it runs at `rate`, and is `ahead` by so much more."""
+        """From now on it runs at `rate`, and jumps forward by `ahead`."""
         self.base = self.read(true) + ahead
         self.since, self.rate = true, rate
 

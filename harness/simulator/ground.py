@@ -199,7 +199,7 @@ class SimulatedProcess:
         self.next = 2
         self.last = 0
         self.doom = -1
-        """So many effects more are performed; -1: it is not doomed."""
+        """Number of effects left before the server dies; -1: it is not doomed."""
         self.doomed_by_disk = ""
         """It dies "before" or "after" its next effect on the disk."""
         self.on_death: list[Callable[[], None]] = []

@@ -67,9 +67,9 @@ class Knobs(msgspec.Struct, frozen=True):
     kinds: tuple[str, ...] = ()
     """The kinds of fault that a schedule is drawn from; empty is all."""
     snap_count: int = 0
-    """After about so many transactions a server writes a snapshot and forgets the older ones; 0 is its own default."""
+    """Approximate number of transactions between snapshots, which replace the older ones; 0 is the default."""
     observers: int = 0
-    """So many servers, the last ones, are observers, where the settings leave that to the seed."""
+    """Number of observers (the last servers), if the settings leave that to the seed."""
     lasting: float = 0.0
     """The chance that a fault of one server outlasts its bout, when a schedule is drawn."""
     triggers: float = 0.0

@@ -45,18 +45,18 @@ BATCH = 8
 BATCHES_WAITING = 2
 """Beside the one that a worker is at, so that it never waits for us."""
 TRIES = 3
-"""So often a seed may kill its worker, alone, before it is given up."""
+"""Maximum number of times that a seed, run alone, may kill its worker before it is abandoned."""
 LISTED_MAX = 100
 """Failing seeds that are named; the rest is counted."""
 
 CONNECT_S = 20
 """For the scheduler of a cluster to answer."""
 SILENCE_S = 20.0
-"""Nothing came back from a cluster for so long: is it still there?"""
+"""Seconds without a result before we check that the cluster is still there."""
 
 CANARY = "forgets-epoch"
 CANARY_FIRST, CANARY_EVERY = 3, 200
-"""The canary runs on the first seeds of a sweep, and then on every so many."""
+"""The canary runs on the first seeds of a sweep, and then at this interval."""
 
 
 class SweepSpec(NamedTuple):

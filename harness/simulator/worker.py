@@ -16,9 +16,9 @@ GARBAGE_MAX = 50_000
 
 
 def make_processes(jobs: int) -> ProcessPoolExecutor:
-    """A pool of so many.
+    """A pool with the given number of processes.
 
-    Processes are not replaced after so many batches: memory is flat over seeds (tests/benchmarks), and a pool that
+    Processes are not recycled between batches: memory is flat over seeds (tests/benchmarks), and a pool that
     replaces its processes may wait for ever for the last ones (python/cpython#115634).
     """
     return ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_prepare)

@@ -7,7 +7,7 @@ performed one by one, in their order (`node.protocol.events`, rules of every wor
 2.  A sync takes time.  A server that dies in it finds the old or the new content, never a half: the log's torn record
     and the file that was not yet renamed are cut off at the start (`node.agent.storage`, crash rules).  A server that
     does not sync, as some planted bugs, loses nothing by that; it does if its host loses power (`page_cache`).
-3.  A server may be doomed: it dies between two effects, after so many, or just before or after the next one that goes
+3.  A server may be doomed: it dies after a given number of effects, or just before or after the next one that goes
     to its disk.
 4.  A core that raises ends its server, and so does a disk that does not load (fail-stop), as in the agent.
 5.  Timers are asked for by a server's own clock and fire when that clock says so.

@@ -87,7 +87,7 @@ class HostTime:
     error_ns: int = 0
 
     def later(self, ns: int) -> HostTime:
-        """The same, if the host's monotonic clock is to show so much more."""
+        """The same time, with the host's monotonic clock shifted by this amount."""
         return self if self.host_ns is None or not ns else replace(self, host_ns=self.host_ns + ns)
 
 

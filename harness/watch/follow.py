@@ -2,7 +2,7 @@
 
 The rules:
 
-1.  Only what was added is read, so much at a time as the caller allows; a line that is not whole yet is left for later.
+1.  Only what was added is read, as much at a time as the caller allows; a line that is not whole yet is left for later.
 2.  A file that has become shorter is another file: it is read from its beginning.
 3.  A line that is no op is counted, and passed over.  `onethrone check` is where it is an error.
 
@@ -124,7 +124,7 @@ class Follower:
         self._file: tuple[int, int] | None = None
 
     def read(self, bytes_max: int = 1 << 20) -> bool:
-        """Take in what was added, at most so many bytes of it.  True when there was something.
+        """Read what was added, up to the given number of bytes.  True when there was something.
 
         Raises OSError when the file cannot be read, FileNotFoundError when it is not there (yet).
         """

@@ -16,7 +16,7 @@ The rules:
 2.  There is nothing to restore.  The cursor is not hidden, no mode of the terminal is changed: a terminal is as usable
     after a `kill -9` as after the end.
 3.  One write a frame, and none when nothing has changed.  No line is as wide as the terminal; when that has become
-    narrower, what was drawn takes more rows than it did, and so many are wiped.
+    narrower, what was drawn takes more rows than it did, and all of them are wiped.
 4.  Text of hosts is text: control characters are shown as such, not sent.
 """
 

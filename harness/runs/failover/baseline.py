@@ -3,7 +3,7 @@
 The rules:
 
 1.  A sample is worse if two things are true.  Ranks as high as its own have a chance of less than `LEVEL`, were nothing
-    changed.  And its mean is longer by more than a tenth and 20 ms: so much may be due to a busier machine.
+    changed.  And its mean is longer by more than a tenth and 20 ms: that much may be due to a busier machine.
 2.  `LEVEL` is for all comparisons together, so each has its share (Bonferroni).
 3.  A sample that could not be worse at this level, whatever its rounds were, has too few rounds to decide.
 4.  Rounds without a leader within the bound have no length.  They are a sample of their own, in which each counts as 1

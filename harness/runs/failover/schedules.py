@@ -60,7 +60,7 @@ def check_faults(plan: Plan, words: Sequence[str]) -> None:
 
 
 def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Schedule]:
-    """The plan's next run, its `number`th, with at most so many rounds of each fault."""
+    """The plan's next run, its `number`th, with at most the given number of rounds of each fault."""
     system, servers = system_of(plan), len(host_names(plan))
     bound_s = value_of(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
     nemesis = msgspec.structs.replace(plan.nemesis, settle_s=bound_s + 1)
