@@ -79,6 +79,7 @@ def test_real_zookeeper_is_accused_of_values_that_it_lost_and_of_nothing_else(ju
         assert all(PROCESSOR in reason for reason in judged["reasons"]), judged["reasons"]
     results = json.loads((run / "results.json").read_text())["results"]
     broken = {promise for promise, result in results.items() if result["judged"] and result["valid"] is False}
+    assert results["votes"]["judged"]
     assert broken <= {"durability"}, judged["summary"]
     assert ("durability" in broken) is (judge(run / "history.jsonl")["durability"] == INVALID), judged["summary"]
 

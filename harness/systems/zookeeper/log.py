@@ -34,6 +34,12 @@ The threads of a reign (`LearnerHandler-/address:port` and `Sender-/address:port
 reign before still logs says nothing of this one, nor does a NEWLEADER of an epoch that is not above those of all reigns
 before.  `Have quorum` comes from the leader's own thread, and always counts.
 
+Votes.  A server grants an epoch when it raises its accepted epoch to it.  It may acknowledge the same epoch again, even
+to another leader; that counts towards no quorum, but the log looks the same.  So `granted` needs an epoch above the one
+that is known to be on disk.  That one is known after each acceptance, and after `acceptedEpoch not found!`, which a
+server logs when it is new or has lost the file.  It is unknown wherever the server may have written an epoch without
+logging it: after a start, after an unreadable line, and after a role that ended before an epoch was accepted.
+
 Layouts.  Of a line, only its *envelope* differs: that of log4j with and without `[myid:1]`, that of logback (whose
 class is `o.a.z.s.q.Learner$LeaderConnector@384`), and those of Kafka's bundled ZooKeeper.  Docker, Docker Compose and
 journald put something before it.  `tests/interop/logs/` has a sample of each.  The class counts without its package and
@@ -58,7 +64,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from checker.quorums import Quorum
-from harness.systems.base import Ensemble, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
+from harness.systems.base import Ensemble, GrantedEpoch, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
 from harness.systems.zookeeper.error_lines import ErrorLines
 from harness.systems.zookeeper.settings import ZooKeeperSettings
 
@@ -103,6 +109,7 @@ _SYNCHRONIZING = re.compile(
 _QUORUM = re.compile(r"Have quorum of supporters, sids: \[(?P<sids>[\[\], \d]*)\]; .*zxid: (?P<zxid>0x[0-9a-f]+)")
 _CONNECTED = re.compile(r"Successfully connected to leader, using address: [^/]*/(?P<address>.+)")
 _LOADED = re.compile(r"Snapshot loaded in \d+ ms, highest zxid is (?P<zxid>0x[0-9a-f]+)")
+_NO_FILE = re.compile(r"acceptedEpoch not found! Creating with a reasonable default of (?P<epoch>\d+)\.")
 _ROLES: dict[str, Role] = {
     "looking": "LOOKING",
     "following": "FOLLOWING",
@@ -136,6 +143,9 @@ class ZooKeeperLog:
         self._votes: dict[int, dict[str, Any]] = {}
         self._leader: int | None = None
         self._accepted: int | None = None
+        self._on_disk: int | None = None
+        """The accepted epoch, while the disk surely holds no higher one."""
+        self._granted: GrantedEpoch | None = None
         self._current: int | None = None
         self._last_zxid: int | None = None
         self._epoch: int | None = None
@@ -160,6 +170,7 @@ class ZooKeeperLog:
         line = line[prefix.end() :] if prefix is not None else line
         envelope = _ENVELOPE.match(line) or _KAFKAS.match(line)
         if _ANOTHER.search(line, envelope.end("time") if envelope is not None else 1):
+            self._on_disk = None
             yield Unreadable(line, "a line inside a line: the first was cut off, or its message quotes a log")
             return
         if envelope is None:
@@ -189,7 +200,7 @@ class ZooKeeperLog:
         if value is not None:
             leader = None if self._leader is None else str(self._leader)
             serving = None if self._phase is None else self._phase == "broadcast"
-            yield Said(at, self._role, leader, self._epoch, self._established, serving, value)
+            yield Said(at, self._role, leader, self._epoch, self._established, serving, value, self._granted)
 
     # ---- one rule per class that logs ----------------------------------------------------------------------------
 
@@ -202,6 +213,8 @@ class ZooKeeperLog:
             self._ended(message)
         elif message == "LOOKING":
             self._looking()
+        elif created := _NO_FILE.match(message):
+            self._on_disk = int(created["epoch"])
         elif state := _PEER_STATE.match(message):
             self._peer_state(_ROLES[state["role"]], state["phase"] or "discovery")
         elif self._role == "LOOKING" and message in ("FOLLOWING", "LEADING", "OBSERVING"):
@@ -280,6 +293,8 @@ class ZooKeeperLog:
             self._accepted = self._current = None  # it took part in an epoch that was not logged
         if self._role != "LOOKING":
             self._role, self._votes = "LOOKING", {}
+            if self._on_disk != self._epoch:
+                self._on_disk = None
         self._phase, self._leader, self._epoch, self._coming_epoch = "election", None, None, None
         self._acks, self._newleader_acks = {}, set()
         self._quorum_logged = self._established = False
@@ -299,7 +314,7 @@ class ZooKeeperLog:
                 self._reason = "a quorum acknowledged NEWLEADER"
             return
         if phase in ("synchronization", "broadcast") and self._epoch is not None:
-            self._accepted = max(self._epoch, self._accepted or 0)  # ACKEPOCH was sent: it is on disk
+            self._accepts(self._epoch)  # ACKEPOCH was sent: it is on disk
         if phase == "synchronization" and self._coming_epoch is not None:
             self._current = self._coming_epoch
             self._reason = "NEWLEADER was acknowledged"
@@ -322,9 +337,14 @@ class ZooKeeperLog:
         self._own = [self._current, self._last_zxid]
         self._reason = "a quorum voted so"
 
+    def _accepts(self, epoch: int) -> None:
+        if self._on_disk is not None and epoch > self._on_disk and self._leader is not None:
+            self._granted = GrantedEpoch(epoch, str(self._leader))
+        self._on_disk = self._accepted = max(epoch, self._accepted or 0)
+
     def _leads(self, epoch: int) -> None:
         self._epoch = epoch
-        self._accepted = max(epoch, self._accepted or 0)
+        self._accepts(epoch)
         if self._phase not in ("synchronization", "broadcast") and not self._quorum_logged:
             return
         self._current = epoch
