@@ -243,12 +243,11 @@ class Fleet:
     def arm(self, orders: Mapping[str, Order], when: When, over: threading.Event) -> dict[str, Answer]:
         """Each host has to carry out its order when its server reports the event; see `Injectors.send_armed`."""
         self._bent |= {host for host, order in orders.items() if order["do"] in CLOCKS}
-        lines = events_of(self._system)[when.event]
         bounds = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
-        armed = {
-            host: {**order, "when": {"path": f"{self._directory}/{self._follows[host].path}", "lines": lines, **bounds}}
-            for host, order in orders.items()
-        }
+        armed = {}
+        for host, order in orders.items():
+            path, lines = f"{self._directory}/{self._follows[host].path}", events_of(self._system, host)[when.event]
+            armed[host] = {**order, "when": {"path": path, "lines": lines, **bounds}}
         return self._injectors.send_armed(armed, when.within_s + when.after_ms / 1000 + ANSWER_S, over)
 
     def _died(self, host: str) -> None:

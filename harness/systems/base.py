@@ -451,8 +451,18 @@ class Eventful(Protocol):
         """By name."""
 
 
-def events_of(system: object) -> Mapping[str, EventLines]:
-    """The events of a system, which may have none."""
+@runtime_checkable
+class EventfulByHost(Eventful, Protocol):
+    """A system whose servers report the same events in different lines."""
+
+    def events_on(self, host: str) -> Mapping[str, EventLines]:
+        """By name."""
+
+
+def events_of(system: object, host: str | None = None) -> Mapping[str, EventLines]:
+    """The events of a system, which may have none.  Name the `host` if you need the lines, and not just the names."""
+    if host is not None and isinstance(system, EventfulByHost):
+        return system.events_on(host)
     return system.events() if isinstance(system, Eventful) else {}
 
 

@@ -9,7 +9,7 @@ The rules:
 3.  Of each promise the weakest claim counts: reported before within, within before always, the longest bound.
 4.  The ensemble can have observers or groups if every system can.
 5.  A planted bug is in the servers of the systems that can have it.
-6.  No fault can wait for an event, since each system reports its own.
+6.  A fault can wait for an event that every system has.  Each host watches for the lines of its own system.
 7.  Clients are those of the first host's system, since all speak one protocol; there are none if any system has none.
 """
 
@@ -30,6 +30,7 @@ from harness.systems.base import (
     Command,
     Complaint,
     Ensemble,
+    EventLines,
     Follow,
     Inspected,
     Profile,
@@ -37,6 +38,7 @@ from harness.systems.base import (
     Stored,
     System,
     WithData,
+    events_of,
 )
 from harness.workloads.base import Clients
 
@@ -110,6 +112,17 @@ class Mixed:
 
     def cannot(self, host: str) -> Mapping[str, str]:
         return self._systems[host].cannot(host)
+
+    def events(self) -> Mapping[str, EventLines]:
+        return self.events_on(next(iter(self._systems)))
+
+    def events_on(self, host: str) -> Mapping[str, EventLines]:
+        """See `harness.systems.base.EventfulByHost`."""
+        return {
+            event: lines
+            for event, lines in events_of(self._systems[host]).items()
+            if all(event in events_of(system) for system in self._systems.values())
+        }
 
     def life(self) -> Mixed:
         return self

@@ -7,6 +7,7 @@ checkers judge the history (harness/runs/fleet.py, harness/hosts/injector_client
 from __future__ import annotations
 
 import json
+import threading
 import time
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
@@ -29,9 +30,10 @@ from harness.results.run_op import run_value
 from harness.runs import fleet as fleets
 from harness.runs.fleet import EVENTS, Fleet
 from harness.runs.observer import Observer
-from harness.systems import registry
+from harness.systems import mixed
 from harness.systems.base import Ensemble, HostTime, Place, ProcessStarted, Said, Statement
 from harness.watch.progress import Progress
+from nemesis.faults import When
 from nemesis.injector.stamps import stamp
 from nemesis.injector.tails import LINE_MAX_BYTES, Tail
 
@@ -41,10 +43,10 @@ HOSTS = ("n1", "n2", "n3")
 class Heard:
     """A fleet of hosts that are this process: their clock is ours, and each one's file is in `folder`."""
 
-    def __init__(self, folder: Path, system: str = "onethrone") -> None:
+    def __init__(self, folder: Path, system: str = "onethrone", **by_host: str) -> None:
         places = {host: Place(host, sid, f"10.0.0.{sid}", "/d") for sid, host in enumerate(HOSTS, 1)}
         ensemble = Ensemble(places)
-        made = registry.make(system, None, ensemble)
+        made = mixed.make(system, by_host, None, ensemble)
         self.folder = folder
         self.ended = False
         self.record = Recorder(folder / "history.jsonl")
@@ -443,3 +445,15 @@ def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_tim
     assert [(op.process, op.value["late_ns"]) for op in heard.ops("starved")] == [("n1", 14_400_000_000)]
     assert [op.value["stood_still"] for op in heard.ops("recovered")] == [True]
     assert any(note.startswith("n1 was starved of the processor") for note in verdict.notes)
+
+
+def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    heard = Heard(tmp_path, n1="zookeeper")
+    sent: dict[str, Any] = {}
+    monkeypatch.setattr(heard.fleet._injectors, "send_armed", lambda orders, *_: sent.update(orders))
+    heard.fleet.arm({"n1": {"do": "kill"}, "n2": {"do": "kill"}}, When("looking"), threading.Event())
+    heard.record.close()
+    assert {host: (order["when"]["path"], order["when"]["lines"]) for host, order in sent.items()} == {
+        "n1": ("/d/server.log", (("QuorumPeer] - LOOKING",),)),
+        "n2": ("/d/events.jsonl", (('"role":"LOOKING"',),)),
+    }

@@ -19,7 +19,7 @@ from harness.plan.file import load
 from harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from harness.results.run_op import run_value
 from harness.systems import mixed, registry
-from harness.systems.base import Claim, Ensemble, Place, Profile, ServerPort
+from harness.systems.base import Claim, Ensemble, Place, Profile, ServerPort, events_of
 from harness.systems.onethrone import Onethrone
 from harness.systems.zookeeper.settings import ZooKeeperSettings
 from harness.systems.zookeeper.system import ZooKeeper
@@ -58,6 +58,14 @@ def test_each_host_is_answered_for_by_its_own_system() -> None:
     assert profile.systems == {"n1": "ZooKeeper 3.8.0", "n2": "Onethrone", "n3": "ZooKeeper 3.8.0"}
     assert profile.settings["tick_ms"] == 300
     assert system.clients() is not None
+
+
+def test_a_mix_has_the_events_that_all_have_and_each_host_its_own_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Other, "events", lambda self: {"elected": (("I won",),), "bored": (("yawn",),)})
+    system = mixed.make("zookeeper", {"n2": OTHER}, None, THREE)
+    assert list(events_of(system)) == ["elected"]
+    assert events_of(system, "n1") == {"elected": (("QuorumPeer] - LEADING",),)}
+    assert events_of(system, "n2") == {"elected": (("I won",),)}
 
 
 def test_where_one_system_is_left_it_is_that_system_itself() -> None:
