@@ -1,0 +1,61 @@
+"""Why etcd's status is never polled: it would accuse a correct cluster, which its log does not.
+
+`etcd_polls/` is one recording of three servers of etcd 3.4.23, whose leader n1 was killed.  `status.jsonl` has each
+answer of `/v3/maintenance/status` with a new leader or term.  The logs have every line of the Raft module.
+
+An answer combines two readings: the present leader, and the term of the last entry that was applied.  So for 30 ms n2
+named itself as the leader, with n1's term.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from checker.history.op import Op, encode
+from checker.verdict import check
+from harness.results.run_op import run_value
+from harness.systems.base import Ensemble, HostTime, Place, Said
+from harness.systems.etcd.system import Etcd, EtcdSettings
+
+RECORDED = Path(__file__).with_name("etcd_polls")
+THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid, f"127.203.0.{sid}") for sid in (1, 2, 3)})
+ETCD = Etcd(EtcdSettings(peer_port=22380), THREE)
+
+
+def polled() -> Iterator[tuple[str, Said]]:
+    for poll in map(json.loads, (RECORDED / "status.jsonl").read_text().splitlines()):
+        host, answer = poll["host"], poll["answer"]
+        if answer.get("leader") == answer["header"]["member_id"]:
+            at = HostTime(wall_ns=poll["wall_ns"])
+            yield host, Said(at, "LEADING", ETCD.identity(host), int(answer["raftTerm"]), established=True)
+
+
+def logged() -> Iterator[tuple[str, Said]]:
+    for host in THREE.places:
+        log = ETCD.follow(host)
+        for line in (RECORDED / f"{host}.log").read_text().splitlines():
+            yield from ((host, said) for said in log.read(line) if isinstance(said, Said))
+
+
+def broken(statements: Iterable[tuple[str, Said]], folder: Path) -> list[str]:
+    """The promises that a history of these statements breaks."""
+    sid_of = {ETCD.identity(host): place.sid for host, place in THREE.places.items()}
+    dated = sorted(((said.at.wall_ns or 0, host, said) for host, said in statements), key=lambda one: one[0])
+    ops = [Op(0, 0, "controller", "info", "run", run_value("etcd", 1, ETCD, THREE))]
+    for wall_ns, host, said in dated:
+        value = said.value(THREE.places[host].sid, sid_of)
+        ops.append(Op(len(ops), wall_ns - dated[0][0], host, "info", "state", value))
+    (folder / "history.jsonl").write_bytes(b"".join(encode(op).rstrip() + b"\n" for op in ops))
+    return [violation.promise for violation in check(folder).violations]
+
+
+def test_the_polled_status_shows_two_leaders_in_one_term(tmp_path: Path) -> None:
+    assert [(host, said.epoch) for host, said in polled()] == [("n1", 2), ("n2", 2), ("n2", 3)]
+    assert broken(polled(), tmp_path) == ["unique-leader"]
+
+
+def test_the_log_of_the_same_election_shows_one_leader_in_each_term(tmp_path: Path) -> None:
+    assert [(host, said.epoch) for host, said in logged() if said.established] == [("n1", 2), ("n2", 3)]
+    assert broken(logged(), tmp_path) == []
