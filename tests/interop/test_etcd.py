@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import signal
 import socket
+import subprocess
 from collections.abc import Iterator
 from functools import partial
 
 import pytest
 
+from harness.systems.base import Asked
 from harness.systems.etcd.system import EtcdSettings
 from harness.workloads.base import Unknown
 from harness.workloads.etcd import EtcdClients, EtcdRegisters
@@ -59,6 +61,18 @@ def test_what_one_server_acknowledged_every_server_has(etcd: Servers) -> None:
         assert reader.read(1000) is None
         reader.close()
         assert not reader.usable
+
+
+def ask_to_step_down(servers: Servers, host: str) -> str:
+    life = servers.systems[host].life()
+    assert isinstance(life, Asked)
+    return subprocess.check_output(life.step_down(host) or (), text=True, timeout=DEADLINE_S)
+
+
+def test_a_leader_steps_down_when_it_is_asked_and_then_answers_that_it_does_not_lead(etcd: Servers) -> None:
+    first = leader_of(etcd)
+    etcd.wait_for("its refusal", lambda: "not leader" in ask_to_step_down(etcd, first))
+    etcd.wait_for("another leader", lambda: leader_of(etcd) != first)
 
 
 def test_a_write_that_nobody_answers_is_unknown_and_ends_the_session(etcd: Servers) -> None:

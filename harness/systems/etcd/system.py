@@ -31,6 +31,20 @@ EVENT_LINES: dict[str, EventLines] = {
     "elected": ((" became leader at term ",),),
 }
 
+_TRANSFER = """\
+import http.client, json, sys
+server = http.client.HTTPConnection(sys.argv[1], timeout=30)
+try:
+    server.request("POST", "/v3/maintenance/transfer-leadership", json.dumps({"targetID": sys.argv[2]}))
+    answer = server.getresponse()
+    text = answer.read().decode()
+except (OSError, http.client.HTTPException) as error:
+    sys.exit("its client port does not answer: %s" % error)
+if answer.status != 200 and "not leader" not in text:
+    sys.exit("etcd refused to transfer the leadership: %s" % text)
+print(text)
+"""
+
 Port = Annotated[int, Meta(gt=0, le=65_535)]
 
 
@@ -111,11 +125,15 @@ class Etcd:
     def files(self, host: str) -> dict[str, bytes]:
         return {}
 
+    def step_down(self, host: str) -> list[str]:
+        """etcd wants to know the successor: it is the next server.  A leader that cannot reach it keeps the lead."""
+        hosts = list(self._places)
+        successor = self.identity(hosts[(hosts.index(host) + 1) % len(hosts)])
+        return ["python3", "-c", _TRANSFER, self._client_address(self._places[host]), str(int(successor, 16))]
+
     def command(self, host: str) -> Command:
         place, settings = self._places[host], self._settings
-        # Where several servers share a host's ports, each is on a loopback address of its own.
-        client = place.address if place.address.startswith("127.") else "127.0.0.1"
-        client_url = f"http://{client}:{settings.client_port}"
+        client_url = f"http://{self._client_address(place)}"
         options = {
             "name": host,
             "data-dir": f"{place.directory}/data",
@@ -133,6 +151,11 @@ class Etcd:
         }
         argv = ("etcd", *(f"--{name}={value}" for name, value in options.items()))
         return Command(argv, place.directory, f"{place.directory}/{LOG}")
+
+    def _client_address(self, place: Place) -> str:
+        """Where several servers share a host's ports, each is on a loopback address of its own."""
+        address = place.address if place.address.startswith("127.") else "127.0.0.1"
+        return f"{address}:{self._settings.client_port}"
 
     def _peer_url(self, place: Place) -> str:
         address = f"[{place.address}]" if ":" in place.address else place.address or place.host
