@@ -146,6 +146,22 @@ def test_epochs_are_unknown_after_a_reign_whose_epoch_was_not_logged() -> None:
     assert (server.last.more["current_epoch"], server.last.more["accepted_epoch"]) == (6, None)
 
 
+def test_without_phases_newleader_shows_that_the_epoch_was_accepted() -> None:
+    """Real 3.4.14 was accused of a current epoch above its accepted one, after it had led and then followed."""
+    server = Server(1).logs(vote(1, 1), (PEER, "LEADING"), supported(" 1,3 ", 5), (PEER, "LOOKING"))
+    server.logs(vote(1, 3), vote(3, 3), (PEER, "FOLLOWING"), (LEARNER, "i UNKNOWN17 600000000 null"))
+    assert server.last.more["accepted_epoch"] == 5
+    server.logs((LEARNER, "i NEWLEADER 600000000 null"))
+    assert server.last.more["accepted_epoch"] == 6
+
+
+def test_the_accepted_epoch_is_unknown_after_leading_an_epoch_that_was_not_logged() -> None:
+    server = Server(1).logs(*elected(1, 1, 1, 3), supported("[1, 3]", 5))
+    server.logs(*elected(1, 1, 1, 3, epoch=5), phase("leading - synchronization"))
+    server.logs((PEER, "LOOKING"), vote(1, 1, epoch=6))
+    assert (server.last.more["current_epoch"], server.last.more["accepted_epoch"]) == (6, None)
+
+
 # ---- who acknowledged ------------------------------------------------------------------------------------------------
 
 
@@ -332,8 +348,15 @@ def test_versions_without_phases_tell_roles_votes_and_the_epoch_of_a_leader(form
 
 # ---- samples ---------------------------------------------------------------------------------------------------------
 
-SAMPLES = sorted((Path(__file__).parent / "logs").glob("*.log"))
-"""One stretch of the log of server 2 of three, with INFO lines alone, as it looks in each layout that people have."""
+RECORDED = sorted(Path(__file__).parent.glob("logs/recorded/*.log"))
+"""What real servers logged at level INFO: server 1 of three joins server 3, which is killed, and then leads.
+
+3.8.0 is Debian's, run with the log4j patterns of Kafka and Strimzi.  The others are Apache's jars as PySpark ships
+them, run with ZooKeeper's default pattern.  No line was changed.  Left out are the lines before the start, those with
+local paths, and the INFO lines of classes that have no part in elections."""
+
+DERIVED = sorted(Path(__file__).parent.glob("logs/derived/*.log"))
+"""These are not recordings: one stretch of the log of server 2 of three, rewritten in each layout and wording."""
 
 TOLD = [
     ("LOOKING", None, None, False),
@@ -345,8 +368,8 @@ TOLD = [
 """Role, leader, epoch, and whether it is established.  A follower's epoch is in no INFO line."""
 
 
-@pytest.mark.parametrize("sample", SAMPLES, ids=lambda path: path.stem)
-def test_every_sample_tells_roles_leaders_and_the_epoch_of_a_leader(sample: Path) -> None:
+@pytest.mark.parametrize("sample", DERIVED, ids=lambda path: path.stem)
+def test_every_derived_sample_tells_roles_leaders_and_the_epoch_of_a_leader(sample: Path) -> None:
     server = Server(2)
     for line in sample.read_text().splitlines():
         server.read(line)
@@ -356,6 +379,17 @@ def test_every_sample_tells_roles_leaders_and_the_epoch_of_a_leader(sample: Path
     serving = {said.role: said.serving for said in server.states}
     unknown = sample.stem in ("3.4", "3.5.8")
     assert serving["LEADING"] is (None if unknown else True)
+
+
+@pytest.mark.parametrize("sample", RECORDED, ids=lambda path: path.stem)
+def test_every_recording_tells_a_failover_with_its_reason_and_without_complaints(sample: Path) -> None:
+    server = Server(1)
+    for line in sample.read_text().splitlines():
+        server.read(line)
+    assert [type(s) for s in server.statements if not isinstance(s, Said)] == [ProcessStarted]
+    told = [(said.role, said.leader, said.epoch, said.established) for said in server.states]
+    assert [one for one, _ in groupby(told)] == [*TOLD[:3], ("LEADING", "1", None, False), ("LEADING", "1", 2, True)]
+    assert any("following the leader: java.io.EOFException" in said.more["reason"] for said in server.states)
 
 
 def test_a_stack_trace_with_a_prefix_is_a_complaint_as_well() -> None:

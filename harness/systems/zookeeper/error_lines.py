@@ -42,6 +42,8 @@ _EXCEPTION = re.compile(r"(?:[\w$]+\.)+(?P<name>[\w$]*(?:Exception|Error))\b")
 _PLACE = re.compile(r"\s+at (?:[\w.@-]+/)?org\.apache\.(?:zookeeper|jute)\.(?:\w+\.)*(?P<method>[\w$]+\.[\w$<>]+)\(")
 _OF_FAULTS = re.compile(r"java\.(?:io|net|nio)\.|java\.lang\.InterruptedException|javax\.(?:net|management)\.")
 """What lost connections do; and that a bean of JMX is registered already, which it is after each of the others."""
+_SHUTDOWN = "java.lang.Exception: shutdown "
+"""Old releases log a stack trace whenever a leader or a follower gives up its role."""
 
 
 @dataclass
@@ -85,7 +87,7 @@ class ErrorLines:
             exception = _EXCEPTION.match(text)
             if exception is not None:
                 said.exception, said.line = exception["name"], text
-                said.harmless = _OF_FAULTS.match(text) is not None
+                said.harmless = _OF_FAULTS.match(text) is not None or text.startswith(_SHUTDOWN)
             return None
         place = _PLACE.match(text)
         if place is None:

@@ -244,8 +244,12 @@ class ZooKeeperLog:
                 self._epoch = zxid >> 32
             elif packet["type"] == "NEWLEADER":
                 self._coming_epoch = zxid >> 32
+                if self._phase is None:  # up to 3.5.9 no phase says that ACKEPOCH was sent
+                    self._accepts(self._coming_epoch)
             elif packet["type"] in ("PROPOSAL", "SNAP") and packet["way"] == "i":
                 self._last_zxid = zxid
+
+    _read_follower = _read_observer = _read_learner  # the default layout names the calling class, not the logger
 
     def _read_learnerhandler(self, message: str, thread: str) -> None:
         connection = thread.partition("-")[2]
@@ -289,7 +293,7 @@ class ZooKeeperLog:
         if self._role == "LEADING":
             self._reigned = max(self._reigned, self._epoch or 0)
             self._learners_before, self._learners = self._learners, set()
-        elif self._role != "LOOKING" and self._phase != "discovery" and self._epoch is None:
+        if self._role != "LOOKING" and self._phase != "discovery" and self._epoch is None:
             self._accepted = self._current = None  # it took part in an epoch that was not logged
         if self._role != "LOOKING":
             self._role, self._votes = "LOOKING", {}
