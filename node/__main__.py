@@ -32,7 +32,7 @@ def main(arguments: Optional[List[str]] = None) -> int:
     command.add_argument("--journal", metavar="FILE", help="append every input of the core to this file")
     options = parser.parse_args(arguments)
     if options.bug and options.bug not in bugs.names():
-        command.error("--bug: no bug is called %r; there are %s" % (options.bug, ", ".join(bugs.names())))
+        command.error("--bug: no bug is called %.60r; there are %s" % (options.bug, ", ".join(bugs.names())))
     try:
         config = load(options.config)
         server_class = bugs.load(options.bug) if options.bug else Server

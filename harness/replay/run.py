@@ -190,6 +190,8 @@ def recorded(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], Stat
                 states.setdefault(op.process, []).append((op.value, op))
             elif op.f == "run":
                 ensemble = _objects(op.value, "ensemble")
+                if odd := [host for host, about in ensemble.items() if not isinstance(about.get("sid", 0), int)]:
+                    raise HistoryError(history.path, history.line_of(op.index), f"the sid of {odd[0]} is not a number")
             elif op.f == "end":
                 streams = _objects(op.value, "streams")
                 complete = all(stream.get("sent") == stream.get("received") for stream in streams.values())

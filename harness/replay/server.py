@@ -20,20 +20,27 @@ from __future__ import annotations
 import json
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
+
+import msgspec
 
 from checker.history import Op
 from harness import UsageError
 from harness.results import files
 from node.agent import journal
 from node.agent.journal import Entry, JournalError, JournalStep, Start, digest
+from node.config import Config
 from node.protocol import describe
 from node.protocol.events import Effect, Report
 from node.protocol.server import Server
 
 JOURNAL = "journal.jsonl"
+
+WRONG_TYPE = (TypeError, AttributeError, LookupError, ValueError, ArithmeticError)
+"""What comes of a line with a right CRC that another program wrote."""
+WRONG_FIELD = "whole, but a field of it is not of the kind that belongs there"
 
 
 @dataclass
@@ -127,7 +134,13 @@ class _Entries(Iterator[Entry]):
 
     def _entries(self, note: Callable[[str], None]) -> Iterator[Entry]:
         files.open_file(self._path).close()  # what reads a journal would wait for a pipe
-        yield from journal.read(str(self._path), note)
+        for line, entry in enumerate(journal.read(str(self._path), note), 1):
+            if isinstance(entry, Start):
+                try:  # text that is multiplied to nanoseconds takes gigabytes
+                    msgspec.convert(asdict(entry.config), Config)
+                except (msgspec.ValidationError, RecursionError):
+                    raise JournalError(f"{self._path}:{line}: {WRONG_FIELD}") from None
+            yield entry
 
     def _advance(self) -> None:
         try:
@@ -274,8 +287,8 @@ def replay_host(
             result.difference = _effects_differ(path, seen, result) or _transitions_differ(seen, records, result)
             if result.difference is None:
                 look(seen)
-        except (TypeError, AttributeError, LookupError, ValueError):  # its CRC is right: another program wrote it
-            result.damage = f"{path}:{seen.line}: whole, but a field of it is not of the kind that belongs there"
+        except WRONG_TYPE:
+            result.damage = f"{path}:{seen.line}: {WRONG_FIELD}"
         if not result.same:
             return result
     if result.inputs == 0:
@@ -296,7 +309,7 @@ def _recorded_transition(value: Any) -> str:
     """A transition of a file that anybody may have changed."""
     try:
         return describe.transition(value)
-    except (TypeError, AttributeError, LookupError, ValueError):
+    except WRONG_TYPE:
         return "one with a field that is not of the kind that belongs there"
 
 

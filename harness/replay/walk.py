@@ -16,7 +16,7 @@ from pathlib import Path
 from harness import UsageError
 from harness.plan.durations import seconds
 from harness.replay.run import replay_run
-from harness.replay.server import JOURNAL, Moment, Times, input_in_words, moments
+from harness.replay.server import JOURNAL, WRONG_TYPE, Moment, Times, input_in_words, moments
 from node.agent.journal import Entry, JournalError, Start, digest
 from node.protocol import describe
 from node.protocol.events import Report
@@ -83,7 +83,11 @@ def walk(
     if any(bound is not None and bound.line is None for bound in (since, until)) and times.at(1, 0) is None:
         raise UsageError(f"{run}: no run time is known of {host}'s inputs", remedy="Give lines, such as line:812.")
 
+    reached = 0
+
     def past(line: int, entry: Entry) -> bool:
+        nonlocal reached
+        reached = line
         return until is not None and until.is_before(line, times.at(line, entry.now))
 
     person = _Person(ask, say) if ask is not None else None
@@ -106,14 +110,20 @@ def walk(
             before = state
             if person is not None and not person.goes_on(seen, state):
                 return same
+        final = describe.state(last.server, origin_ns) if last is not None else {}
     except JournalError as error:
         raise UsageError(str(error)) from None
+    except WRONG_TYPE:
+        raise UsageError(
+            f"{run / host / JOURNAL}:{reached}: the core cannot take this input",
+            remedy=f"The journal may be damaged, or of another version. Stop before it: --until line:{reached - 1}",
+        ) from None
     if last is None:
         say(f"{host}: no input lies before {until.text if until else 'the end'}")
         return same
     say("")
     say(f"{host} after line {last.line}{_clock(times.at(last.line, last.entry.now))}, its whole state:")
-    for name, value in describe.state(last.server, origin_ns).items():
+    for name, value in final.items():
         say(f"  {name}: {value}")
     return same
 

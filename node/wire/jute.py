@@ -72,7 +72,7 @@ class Reader:
         try:
             return data.decode("utf-8")
         except UnicodeDecodeError as error:
-            raise self.error("%s is not UTF-8: %s" % (field, error)) from None
+            raise self.error("%s is not UTF-8 from its byte %d on" % (field, error.start + 1)) from None
 
     def vector(self, field: str, element: Callable[[Reader], T]) -> List[T]:
         """The elements; null reads as empty.  An element takes at least one byte, which bounds the count."""

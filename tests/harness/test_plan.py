@@ -59,6 +59,7 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         ("[hosts]\nlab = 2", "at least 3 participants"),
         ("[hosts]\nlab = 1000", "from 1 to"),
         ("[hosts]\nlab = 99999999999999999", "from 1 to"),
+        ("seed = 1" + 400 * "0" + "\n[hosts]\nlab = 3", "not a number of over 300 digits"),
         ("[hosts]\nmake = 'lab:0'", "from 1 to"),
         ("[hosts]\nmake = 'lba:5'", "did you mean lab?"),
         ("[hosts]\nnames = ['a', 'a', 'b', 'c']", "named twice"),

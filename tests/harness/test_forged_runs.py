@@ -1,0 +1,58 @@
+"""A run's files with fields of the wrong type: refused or passed over, never a failure of the harness."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from harness import UsageError
+from harness.cli.simulate import simulate_command
+from harness.replay.messages import exchange
+from harness.replay.run import replay_run
+from tests.harness.test_replay import command, lines, rewrite
+
+
+@pytest.fixture(scope="module")
+def simulated(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    results = tmp_path_factory.mktemp("results")
+    ended = CliRunner().invoke(simulate_command, ["--seed", "1", "--servers", "3", "--results", str(results)])
+    assert ended.exit_code == 0, ended.output
+    return results / "latest"
+
+
+@pytest.fixture
+def run(simulated: Path, tmp_path: Path) -> Path:
+    return Path(shutil.copytree(simulated, tmp_path / "run"))
+
+
+def test_a_setting_that_is_text_is_refused_before_the_core_multiplies_it(run: Path) -> None:
+    def forge(body: Any) -> Any:
+        body["start"]["config"]["sync_limit"] = "2"
+        return body
+
+    rewrite(run / "n1" / "journal.jsonl", 1, forge)
+    assert "journal.jsonl:1: whole, but a field" in replay_run(run, "n1").servers[0].damage
+
+
+def test_a_walk_ends_with_the_line_whose_input_makes_no_sense(run: Path) -> None:
+    def forge(body: Any) -> Any:
+        body["event"]["Received"][1] = 7
+        return body
+
+    journal = run / "n1" / "journal.jsonl"
+    number = next(number for number, line in enumerate(lines(journal), 1) if "Received" in line)
+    rewrite(journal, number, forge)
+    error = command(run, "--server", "n1", "--step").exception
+    assert isinstance(error, UsageError)
+    assert f"journal.jsonl:{number}: " in str(error)
+
+
+def test_a_sid_that_is_not_a_number_is_refused(run: Path) -> None:
+    history = run / "history.jsonl"
+    history.write_text(history.read_text().replace('"sid":1', '"sid":[1]', 1))
+    with pytest.raises(UsageError, match=r"history\.jsonl:1: the sid of n1 is not a number"):
+        exchange(run)
