@@ -101,7 +101,10 @@ _NOTIFICATION_TO_3_5 = re.compile(
     r"(?P<zxid>0x[0-9a-f]+) \(n\.zxid\), (?P<round>0x[0-9a-f]+) \(n\.round\), (?P<state>[A-Z]+) \(n\.state\), "
     r"(?P<sid>-?\d+) \(n\.sid\), (?P<epoch>0x[0-9a-f]+) \(n\.peerE[Pp]och\),? (?P<mine>[A-Z]+) \(my state\)"
 )
-_PEER_STATE = re.compile(r"Peer state changed: (?P<role>\w+)(?: - (?P<phase>\w+))?(?: - (?P<sync>\w+))?$")
+_PEER_STATE = re.compile(
+    r"Peer state changed: (?P<role>\w+)(?: - (?P<phase>discovery|synchronization|broadcast))?(?: - \w+)?$"
+)
+"""The last word is the mode of a synchronization, such as `diff`.  One that failed leaves it behind in later states."""
 _PACKET = re.compile(r"(?P<way>[io]) (?P<type>\w+) (?P<zxid>[0-9a-f]+) ")
 _SYNCHRONIZING = re.compile(
     r"Synchronizing with (?:Learner|Follower) sid: (?P<sid>\d+) .*peerLastZxid=(?P<zxid>0x[0-9a-f]+)"
