@@ -336,6 +336,7 @@ class Fleet:
         host_time = host_ns if in_turn else None
         if at.host_ns is not None and f != "starved":
             controller_ns, error_ns = self._order[host].seen(controller_ns, error_ns, in_turn)
+        controller_ns, error_ns = self._order[host].placed(host_time, controller_ns, error_ns)
         refused = self._refused(Op(0, 0, host, "info", f, value, host_time, error_ns))
         if not refused:
             self._observer.report(host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns)

@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+import bisect
+
 from checker.history.op import TIME_MAX
+
+PLACED_MAX = 2000
+"""Number of a host's last reports among which one that comes late is placed."""
+MOVED_NS_MAX = 1_000_000_000
+"""Maximum distance by which a report is moved.  More is not jitter: one of the host's times is wrong."""
 
 
 class LineOrder:
@@ -15,6 +22,29 @@ class LineOrder:
         self._last = -TIME_MAX
         self._stopped: int | None = None
         self._disk_read = 0
+        self._placed: list[tuple[int, int]] = []
+        """The host's time and ours of the last reports, sorted by both."""
+
+    def placed(self, host_ns: int | None, controller_ns: int, error_ns: int) -> tuple[int, int]:
+        """Our time of a report, moved so that it keeps the order of the host's clock; its error grows by as much.
+
+        Our estimate of that clock changes from report to report.  A server's last lines may come after its `stopped`,
+        and then the history sorts them by our time alone.  Neighbors keep half of their distance, as room for others.
+        """
+        if host_ns is None:
+            return controller_ns, error_ns
+        place, ours = bisect.bisect(self._placed, (host_ns, TIME_MAX)), controller_ns
+        if place > 0:
+            before, at = self._placed[place - 1]
+            ours = max(ours, at + host_ns // 2 - before // 2)
+        if place < len(self._placed):
+            after, at = self._placed[place]
+            ours = min(ours, at + host_ns // 2 - after // 2)
+        if abs(ours - controller_ns) > MOVED_NS_MAX:
+            return controller_ns, error_ns
+        self._placed.insert(place, (host_ns, ours))
+        del self._placed[:-PLACED_MAX]
+        return ours, error_ns + abs(ours - controller_ns)
 
     def seen(self, controller_ns: int, error_ns: int, in_turn: bool) -> tuple[int, int]:
         """Our time, and its error, of what the host's injector saw itself.

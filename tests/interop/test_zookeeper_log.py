@@ -407,7 +407,7 @@ def test_a_stack_trace_with_a_prefix_is_a_complaint_as_well() -> None:
 @pytest.mark.parametrize("mode", ["diff", "snap", "trunc"])
 def test_the_mode_of_a_synchronization_that_failed_is_not_a_phase(mode: str) -> None:
     """ZooKeeper 3.8.0 appends it to every later state, until a synchronization succeeds."""
-    server = Server(1)
+    server = Server(1).logs((PEER, "LOOKING"), vote(1, 1))
     for state, phase in (
         ("following - synchronization", "synchronization"),
         ("looking", "election"),
