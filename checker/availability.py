@@ -22,7 +22,7 @@ Example: a partition cuts n1 off; n2 and n3 have to have a leader from the momen
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from checker.conditions import Conditions
@@ -164,19 +164,36 @@ class Availability(Servers):
         """The effects that are surely in force."""
         return self.effects.atoms(self.conditions.sure)
 
+    @property
+    def end(self) -> int:
+        """The run time, in ns, up to which what no op has ended is known to last."""
+        return min(self.now, self.conditions.ended)
+
     def fit(self, host: str) -> bool:
         """Whether it surely runs in a known state, gets the processor, and suffers nothing that keeps it from work."""
         return self._fit & self.effects.down[host] != 0
 
     def settled(self, op: Op, hosts: Iterable[str]) -> int:
-        """The run time, in ns, by which `op`, what these hosts reported, and the stop of each other voter that is down
-        by its own word alone, have surely happened."""
+        """The run time, in ns, by which all this has surely happened: `op`, what the nemesis did, what these hosts
+        reported, and the stop of each other voter that is down by its own word alone."""
         conditions = self.conditions
-        time = max(op.latest, *map(self._settled.__getitem__, hosts))
-        if by_themselves := self.electorate.voters & conditions.stopped & ~conditions.sure:
-            for host in self.effects.hosts_down(by_themselves & ~self.effects.paused(conditions.sure)):
-                time = max(time, conditions.stopped_at.get(host, time))
-        return time
+        time = max(op.latest, conditions.last_step, *map(self._settled.__getitem__, hosts))
+        return time if conditions.last_stop <= time else max(time, conditions.stopped_by(self.electorate.voters))
+
+    def overtakes_a_stop(self, op: Op, since: int) -> bool:
+        """Whether `op` may have given something back before the stop of a voter that is sorted ahead of it.  What seems
+        to last from `since` on, in ns, may then have had a break between the two."""
+        conditions = self.conditions
+        if conditions.last_stop <= since or conditions.last_stop <= op.earliest:
+            return False
+        gives_back = op.value.step in ("change", "stop") if op.process == "nemesis" else self.interrupts(op, ())
+        return gives_back and conditions.stopped_by(self.electorate.voters & conditions.gone) > max(since, op.earliest)
+
+    def interrupts(self, op: Op, hosts: Collection[str]) -> bool:
+        """Whether this is a report that may end the situation of these hosts: who is fit, and who can talk to them."""
+        if op.process in hosts:
+            return op.f in ("started", "healed", "stopped", "starved")
+        return op.f in ("started", "healed") and op.process in self.voters
 
     def may_have_quorum(self, host: str) -> bool:
         """Whether the voters that may still be talking with `host`, itself included, hold a quorum."""

@@ -36,6 +36,7 @@ from typing import Any
 
 from checker.effects import Effects
 from checker.history import Op
+from checker.servers import FOR_EVER
 from checker.starvation import Starvation
 from checker.vocabulary import End, FaultOp, Healed, Phase, Recovered, Started, Starved, Stopped
 
@@ -122,8 +123,16 @@ class Conditions:
         """The hosts whose servers have no known state after the last op."""
         self.stopped_at: dict[str, int] = {}
         """The latest time, in ns, of the last `stopped` of each host."""
+        self.last_stop = -FOR_EVER
+        """No `stopped` so far can have happened after this time, in ns."""
+        self.last_step = -FOR_EVER
+        """The greatest time, in ns, of the starts, changes and stops of faults so far."""
+        self.ended = FOR_EVER
+        """The time, in ns, of the run's `end`."""
         self.stopped_by_themselves: list[tuple[str, int]] = []
         """Host and op of the first stops that no fault explains."""
+        self._starved_op: dict[str, int] = {}
+        """The greatest index of each host's `starved` so far.  These have no `host_time` that keeps them in order."""
         self._faults: dict[str, InForce] = {}
         self._faults_now: list[dict[str, Any]] | None = None
 
@@ -136,13 +145,16 @@ class Conditions:
         if type(value) is Phase:
             self.phase = value.phase
             self.starvation.phase(value.phase)
-        elif type(value) is not End:
+        elif type(value) is End:
+            self.ended = op.time
+        else:
             self._report(op, str(op.process), value)
             return True
         return False
 
     def _fault(self, op: Op, value: FaultOp) -> bool:
         name, possible, sure = value.fault, self.possible, self.sure
+        self.last_step = max(self.last_step, op.time)
         if op.type == "invoke":
             self.under_way.add(name)
         else:
@@ -171,6 +183,7 @@ class Conditions:
         elif type(value) is Stopped:
             self._run(down, False)
             self.stopped_at[host] = op.latest
+            self.last_stop = max(self.last_stop, op.latest)
             explained = self.possible & (down | self.effects.on_host("disk", host)) or self.phase == "end"
             if not explained and len(self.stopped_by_themselves) < STOPS_MAX:
                 self.stopped_by_themselves.append((host, op.index))
@@ -180,7 +193,8 @@ class Conditions:
                     fault.undone(self.effects.about(host))
         elif type(value) is Starved:
             self.starvation.begin(host, op.time)
-        elif type(value) is Recovered:
+            self._starved_op[host] = max(op.index, self._starved_op.get(host, 0))
+        elif type(value) is Recovered and op.index > self._starved_op.get(host, 0):
             self.starvation.end(host, op.time, value.longest_ns)
         self._add_up()
         self._conclude()
@@ -205,6 +219,11 @@ class Conditions:
         self.stateless |= self.stopped
         self.unfit = effects.unfit(possible) | self.starvation.now
         self.gone = effects.paused(sure) | self.stopped & (sure | ~possible)
+
+    def stopped_by(self, hosts: int) -> int:
+        """The time, in ns, by which those of these servers had surely stopped that are down by their own word alone."""
+        hosts &= self.stopped & ~(self.sure | self.effects.paused(self.sure))
+        return max((self.stopped_at.get(host, -FOR_EVER) for host in self.effects.hosts_down(hosts)), default=-FOR_EVER)
 
     def faults_now(self) -> list[dict[str, Any]]:
         """The faults that may be in force, for a violation."""

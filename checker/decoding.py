@@ -1,8 +1,8 @@
 """Decodes the lines of a history whose run is known.  It exists for speed alone: no verdict depends on it.
 
-Most of a `state` is for people: its vote, its reason, the evidence of a follower.  To build all that, and then a typed
-value of it, takes twice as long as to decode the typed value from the text.  But to decode each value by itself slows
-the ops of clients down.  So each chunk is decoded in the way that would have suited the one before.
+Most of a `state` is for people, such as its vote and its reason.  To build all that, and then a typed value of it,
+takes nearly twice as long as to decode the typed value from the text.  But to decode each value by itself slows the ops
+of clients down.  So each chunk is decoded in the way that would have suited the one before.
 
 Whatever is unusual is refused here.  The reader then decodes it in the plain way, or says what is wrong.
 """
@@ -11,11 +11,11 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from typing import Any, Literal
+from typing import Any, Generic, Literal, TypeVar
 
 import msgspec
 
-from checker.history import Op
+from checker.history import Op, Process
 from checker.vocabulary import NO_HOSTS, RunOp, State
 
 REPORT_BYTES = 170
@@ -24,36 +24,44 @@ REPORT_BYTES = 170
 _state = msgspec.json.Decoder(State).decode
 _anything = msgspec.json.Decoder().decode
 
+P = TypeVar("P", bound=Process)
+V = TypeVar("V")
+S = TypeVar("S", bound=str)
+
+
+class _NarrowOp(Op, Generic[P, V, S], gc=False):
+    """One class for all decoders: Python is slower with objects of several classes in one loop."""
+
+    process: P
+    value: V = None  # type: ignore[assignment]  # msgspec allows no union with Raw
+    server: S | None = None
+
 
 class Decoding:
     """`decode_lines` is for `History.decode_lines`."""
 
     def __init__(self, run: RunOp) -> None:
-        self._hosts = run.ensemble
-        self._with_values, self._with_texts = _decoders(tuple(run.ensemble))
+        self._hosts = frozenset(run.ensemble)
         self._many_reports = False
 
     def decode_lines(self, lines: bytes) -> list[Op]:
         """The ops; a `state` may have its typed value.  Raises one of `NO_OP`."""
-        if self._many_reports and lines.isascii():  # text that is skipped is not checked for UTF-8
-            ops, hosts = self._with_texts(lines), self._hosts
-            for op in ops:
-                text = op.value
-                if text is not None:
-                    op.value = _state(text) if op.f == "state" and op.process in hosts else _anything(text)
-        else:
-            ops = self._with_values(lines)
+        hosts = self._hosts
+        values_as_text = self._many_reports and lines.isascii()  # text that is skipped is not checked for UTF-8
+        ops = _decoder(hosts, values_as_text)(lines)
+        for op in ops if values_as_text else ():
+            text = op.value
+            if text is not None:
+                op.value = _state(text) if op.f == "state" and op.process in hosts else _anything(text)
         self._many_reports = len(lines) > REPORT_BYTES * len(ops)
         return ops
 
 
 @functools.lru_cache(maxsize=100)
-def _decoders(hosts: tuple[str, ...]) -> list[Callable[[bytes], list[Op]]]:
-    """One that decodes values, and one that leaves them as text.  Both reuse the names of hosts."""
-    literal: Any = Literal
-    names: list[Any] = [("process", int | literal[(*NO_HOSTS, *hosts)]), ("server", literal[(None, *hosts)], None)]
-    kinds: list[Any] = [
-        msgspec.defstruct("OpOfRun", [*names, ("value", value, None)], bases=(Op,), gc=False)
-        for value in (Any, msgspec.Raw)
-    ]
-    return [msgspec.json.Decoder(kind).decode_lines for kind in kinds]
+def _decoder(hosts: frozenset[str], values_as_text: bool) -> Callable[[bytes], list[Op]]:
+    """It knows the names of the hosts, and so makes no copies of them."""
+    one_of: Any = Literal
+    narrow: Any = _NarrowOp
+    value = msgspec.Raw if values_as_text else Any
+    kind = narrow[int | one_of[(*NO_HOSTS, *hosts)], value, one_of[tuple(hosts)]]
+    return msgspec.json.Decoder(kind).decode_lines

@@ -30,6 +30,7 @@ is not listed above, as it turns up.
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Iterable
 from typing import Any
 
@@ -89,7 +90,7 @@ class Effects:
                         raise EffectProblem(f"{kind!r} takes a list of hosts")
                     found |= self._bits(what) << self.first[kind]
                 elif kind in ON_LINKS:
-                    if not isinstance(what, dict) or not all(isinstance(f, list | dict) for f in what.values()):
+                    if not isinstance(what, dict) or not {list, dict}.issuperset(map(type, what.values())):
                         raise EffectProblem(f"{kind!r} takes an object of host -> list of hosts")
                     for host, others in what.items():
                         row = self._bits(others)
@@ -155,9 +156,9 @@ class Effects:
     def _find_apart(self, links: int) -> tuple[list[int], list[int]]:
         n = len(self.hosts)
         rows = [links >> place * n & self.downs for place in range(n)]
-        columns = [sum((row >> place & 1) << host for host, row in enumerate(rows)) for place in range(n)]
-        both = list(zip(rows, columns, strict=True))
-        return [row | column for row, column in both], [row & column for row, column in both]
+        bits = format(links, f"0{n * n}b")  # the last row first, and of each row its last host
+        columns = [int(bits[n - 1 - place :: n], 2) for place in range(n)]
+        return list(map(operator.or_, rows, columns)), list(map(operator.and_, rows, columns))
 
     def atoms(self, effects: int) -> frozenset[Atom]:
         """The same set in words."""

@@ -47,7 +47,7 @@ class Electorate:
         for group in _groups(self.voters & ~conditions.gone, cut):
             if not group & ~fit and (hosts := self._quorum(group)) is not None:
                 apart, _ = self.effects.apart(conditions.possible, degraded=True)
-                return None if any(apart[place] & group for place in _places(group)) else hosts
+                return None if any(apart[self.effects.place[host]] & group for host in hosts) else hosts
         return None
 
     def may_have_quorum(self, conditions: Conditions, host: str) -> bool:
@@ -75,12 +75,6 @@ class Electorate:
         return self._quorums[hosts]
 
 
-def _places(hosts: int) -> Iterator[int]:
-    while hosts:
-        yield (hosts & -hosts).bit_length() - 1
-        hosts &= hosts - 1
-
-
 def _groups(hosts: int, apart: list[int]) -> Iterator[int]:
     """Divides `hosts` into the groups whose members can talk, directly or through each other, and with nobody else.
 
@@ -88,11 +82,10 @@ def _groups(hosts: int, apart: list[int]) -> Iterator[int]:
     """
     while hosts:
         group = new = hosts & -hosts
-        while new:
-            near = 0
-            for place in _places(new):
-                near |= hosts & ~apart[place]
-            new = near & ~group
+        while new and group != hosts:
+            place = new.bit_length() - 1
+            near = hosts & ~apart[place] & ~group
+            new = new & ~(1 << place) | near
             group |= near
         hosts &= ~group
         yield group

@@ -53,7 +53,7 @@ PROMISES: tuple[Callable[[Availability], Promise], ...] = (
 )
 """In the order of `checker.names`."""
 
-TOGETHER = 10_000
+TOGETHER = 40_000
 """Number of ops after which those of servers, nemesis and controller among them go to the promises."""
 
 
@@ -210,7 +210,8 @@ class Routing:
                 judging[value.group].feed(op)
             else:
                 for group in judging.values():
-                    group.world.take_picture(op)
+                    if op.time >= group.world.picture_due:
+                        group.world.take_picture(op)
                 changed = judging[None].world.conditions.feed(op)
                 for group in judging.values():
                     group.world.follow(op, changed)

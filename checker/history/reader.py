@@ -221,9 +221,13 @@ class History(Iterable[Op]):
             return []
 
     def _check_indexes(self, ops: list[Op], after: int, first_line: int) -> int:
-        fitting = range(after + 1, after + 1 + len(ops))
-        if [op.index for op in ops] == list(fitting):
-            return fitting.stop - 1
+        fitting = after
+        for op in ops:
+            fitting += 1
+            if op.index != fitting:
+                break
+        else:
+            return fitting
         for n, op in enumerate(ops):
             if op.index <= after:
                 raise HistoryError(

@@ -15,7 +15,8 @@ without convergence, proves nothing and is counted as `short`.
 Clock errors: a window begins at `Availability.settled`.  M *may have converged* while possibly current states of its
 members (`Spell`) make it so.  A stretch without a leader is a part of the window in which it never may have, so no
 error makes it longer, and an op that has nothing to do with M proves nothing.  A report may tell of a time that is over
-when it is sorted in, so stretches are judged two minutes (`SETTLED_NS`) later.
+when it is sorted in, and may even have ended a window before the op that closed it.  So stretches are judged two
+minutes (`SETTLED_NS`) later.
 
 A degraded link (loss, rate, delay, ...) between members of M suspends the promise: no window is open while one may be
 in force.  A degraded link between M and the rest changes nothing, since they are cut anyway.
@@ -47,7 +48,7 @@ from checker.availability import Availability
 from checker.history import Op
 from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Result, Violations, seconds
 from checker.servers import FOR_EVER, Servers
-from checker.vocabulary import EVERY, RunOp, Started, State, Stopped
+from checker.vocabulary import EVERY, RunOp
 
 ACTS = ("majority", "everyone")
 
@@ -83,11 +84,14 @@ class Window:
 
     def __init__(self, majority: frozenset[str], start: int, op_index: int) -> None:
         self.majority = majority
+        self.opened = start
         self.without_since = start
         """The run time, in ns, at which the last stretch without a leader that was not judged yet began, or may end."""
         self.without_op = op_index
-        self.closed: int | None = None
-        """The run time, in ns, at which it was over; None while it is open."""
+        self.closed = FOR_EVER
+        """The run time, in ns, at which it may have been over."""
+        self.closed_heard = FOR_EVER
+        """The run time, in ns, that the history had reached when it was closed."""
         self.closed_op: int | None = None
         self.pictures: list[Picture] = []
         self.ever = False
@@ -124,24 +128,26 @@ class Convergence:
         world = self.world
         if self.shown and op.type == "invoke" and op.value.step == "start":
             self.shown.discard(str(world.conditions.phase))
-        if (
-            world.now - op.time + (op.time_error or 0) > SETTLED_NS
-            and isinstance(op.value, State | Started | Stopped)
-            and op.process in world.voters  # no other clock has a part in it
-        ):
-            self.blurred = op.index
+        if op.time - (op.time_error or 0) < world.now:
+            self._look_back(op)
         if world.before is not None:
             if self.window is not None and len(self.window.pictures) < VIOLATIONS_MAX:
                 self.window.pictures.append(Picture(op.time, *world.before))
             world.before = None
+        if op.f != "state" and self.window is not None and world.overtakes_a_stop(op, self.window.opened):
+            self._close(op.earliest, op.index)
+            self._majority = None
         if self._majority is not world.majority:
             self._open_or_close(op)
         if world.now > world.look_after:
             world.look_after = world.now + SETTLED_NS
             self._judge_until(world.now - SETTLED_NS)
-        window = self.window
-        if window is None:
-            return
+        if self.window is not None:
+            self._watch(self.window, op)
+
+    def _watch(self, window: Window, op: Op) -> None:
+        """Notes whether the majority has converged: for the picture of a violation, and for the acts of the end."""
+        world = self.world
         if self._leaders_revision != world.leaders_revision:
             before, opened = self._converged, self._leaders_revision < 0
             self._leaders_revision = world.leaders_revision
@@ -157,6 +163,24 @@ class Convergence:
             if whole or conditions.phase == "majority":
                 self.shown.add(str(conditions.phase))
 
+    def _look_back(self, op: Op) -> None:
+        """Takes an op that may have happened before those that are sorted ahead of it."""
+        world, host, earliest = self.world, str(op.process), op.earliest
+        if op.f in ("stored", "recovered") or host not in world.voters:  # no other clock has a part in it
+            return
+        if world.now - earliest > SETTLED_NS:
+            self.blurred = op.index
+            return
+        behind_its_kill = op.f == "state" and not world.running[host] and op.value.role in ("LEADING", "FOLLOWING")
+        if op.f == "state" and not behind_its_kill:
+            return
+        for window in reversed(self.closed):
+            if window.closed_heard <= earliest:
+                break
+            ends = host in window.majority if behind_its_kill else world.interrupts(op, window.majority)
+            if ends and earliest < window.closed:
+                window.closed, window.closed_op = earliest, op.index
+
     def _open_or_close(self, op: Op) -> None:
         self._majority = majority = self.world.majority
         if self.window is not None and self.window.majority != majority:
@@ -168,7 +192,7 @@ class Convergence:
 
     def _close(self, now: int, op_index: int | None) -> None:
         assert self.window is not None
-        self.window.closed, self.window.closed_op = now, op_index
+        self.window.closed, self.window.closed_op, self.window.closed_heard = now, op_index, self.world.now
         self.closed.append(self.window)
         self.window = None
         self.world.picture_due = FOR_EVER
@@ -177,7 +201,7 @@ class Convergence:
 
     def _judge_until(self, time: int) -> None:
         """Judges what was before this time, in ns: no report changes it any more."""
-        while self.closed and (self.closed[0].closed or 0) <= time:
+        while self.closed and self.closed[0].closed <= time:
             self._conclude(self.closed.popleft())
         if self.window is not None:
             self._account(self.window, time)
@@ -198,7 +222,6 @@ class Convergence:
 
     def _conclude(self, window: Window) -> None:
         """Judges a window that is over."""
-        assert window.closed is not None
         self._account(window, window.closed)
         self._judge(
             window, window.closed, window.closed_op, ENDED if window.closed_op is None else "until the majority changed"
@@ -210,6 +233,8 @@ class Convergence:
 
     def _judge(self, window: Window, now: int, op_index: int | None, ended: str) -> None:
         """Reports the stretch without a leader that lasted until `now`, if it is longer than the bound."""
+        if now <= window.without_since:
+            return
         until = min(now, self.world.knowledge_ends)
         lasted = until - window.without_since
         self.longest_ns = max(self.longest_ns, lasted)
@@ -237,7 +262,7 @@ class Convergence:
 
     def finish(self) -> Result:
         if self.window is not None:
-            self._close(self.world.now, None)
+            self._close(self.world.end, None)
         while self.closed:
             self._conclude(self.closed.popleft())
         reasons = [f"in phase {act!r} {who} was seen with an established leader while it had to have one"

@@ -43,7 +43,6 @@ COMMITTED = (ABORTED, READ, ACKNOWLEDGED)
 _PAGE_BITS = 10
 _PAGE = 1 << _PAGE_BITS
 _IN_PAGE = _PAGE - 1
-_NO_VALUE = "the value of 'create' has to be a number from 0 on, not {!r}"
 
 LISTED_MAX = 100
 """Maximum number of values that a violation names; the others are counted."""
@@ -172,96 +171,109 @@ class Durability:
         self.committed_at: dict[int, list[int]] = {}
         """Lost value -> the ops that show it to be committed."""
 
-    def feed_clients(  # noqa: PLR0912, PLR0915 - one loop
-        self, ops: Iterator[Op], phase: str | None, others: list[Op]
-    ) -> Op | None:
+    def feed_clients(self, ops: Iterator[Op], phase: str | None, others: list[Op]) -> Op | None:  # noqa: PLR0912
         """Takes what clients did in `phase`, in the order of the file, and puts the ops of servers and of the nemesis
         among them into `others`.
 
         Returns the first op that is neither: one of the controller, which may begin another phase, or one of a client
         with an `f` that is not ours; None when `ops` is at its end.  Raises ValueProblem with the index of the op.
-        Creates, and reads of committed values, are the bulk of a history: the loop deals with them itself, since a call
-        for each would cost a third more.
+
+        `_take` has all the rules.  The loop itself deals with the ordinary create and read, which are the bulk of a
+        history: a call for each would cost a third more.
         """
         tried = acknowledged = reads = 0
-        pages, page_bits, in_page = self.values.pages, _PAGE_BITS, _IN_PAGE  # locals are faster
-        acknowledged_one = ACKNOWLEDGED
-        open_reads, servers = self.open_reads, self.servers
-        op = None
+        pages, servers, open_reads = self.values.pages, self.servers, self.open_reads
+        first, end, page = 0, 0, bytearray()  # the page of the last create, and its values
         try:
             for op in ops:
-                if op.process.__class__ is not int:
+                if type(op.process) is not int:
                     if op.process == "controller":
                         return op
                     others.append(op)
                     continue
                 if op.server not in servers:
-                    raise ValueProblem(f'"server" has to be a host of the run\'s ensemble, not {op.server!r}')
-                f = op.f
-                if f == "create":
+                    pass
+                elif op.f == "create":
                     value = op.value
-                    if type(value) is not int:
-                        raise ValueProblem(_NO_VALUE.format(value))
+                    if type(value) is int and value >= first and value < end:
+                        at = value - first
+                        if op.type == "invoke":
+                            if page[at] == UNTRIED:
+                                page[at] = TRIED
+                                tried += 1
+                                continue
+                        elif op.type == "ok" and page[at] == TRIED and not open_reads:
+                            page[at] = ACKNOWLEDGED
+                            acknowledged += 1
+                            continue
+                elif op.f == "read":
+                    if op.type != "ok":
+                        continue
                     try:
-                        page = pages[value >> page_bits]
-                    except KeyError:
-                        if value < 0:
-                            raise ValueProblem(_NO_VALUE.format(value)) from None
-                        page = self.values.page(value)
-                    at = value & in_page
-                    kind = op.type
-                    if kind == "invoke":
-                        tried += 1
-                        if page[at]:
-                            raise ValueProblem(
-                                f"'create' of {value} was invoked or answered before; "
-                                "a value is created once, and its invoke comes first"
-                            )
-                        page[at] = TRIED
-                    elif kind == "ok":
-                        acknowledged += 1
-                        if page[at] > TRIED:
-                            _check_answer(value, page[at], (FAILED, ABORTED), "fail", "ok")
-                        elif open_reads:
-                            for _, since in open_reads.values():
-                                since.append(value)
-                        page[at] = acknowledged_one
-                    elif kind == "fail":
-                        _check_answer(value, page[at], (ACKNOWLEDGED,), "ok", "fail")
-                        if page[at] == READ:
-                            self._aborted(op, [value])
-                            page[at] = ABORTED
-                        elif page[at] < FAILED:
-                            page[at] = FAILED
-                    elif not page[at]:
-                        page[at] = TRIED  # an answer shows that it was invoked
-                elif f == "read":
-                    if op.type == "ok":
-                        try:
-                            key, result = op.value
-                            known = pages[key >> page_bits][key & in_page] == acknowledged_one and type(key) is int
-                            if known and key == result and type(result) is int:
+                        key, result = op.value
+                        if type(key) is type(result) is int and key == result:  # noqa: SIM102 - too long for a line
+                            if pages[key >> _PAGE_BITS][key & _IN_PAGE] == ACKNOWLEDGED:
                                 reads += 1
                                 continue
-                        except (KeyError, TypeError, ValueError):
-                            pass  # no value that was acknowledged, or no value at all
-                        self._read(op)
-                elif f == "read-all":
-                    self._read_all(op, phase)
-                else:
+                    except (KeyError, TypeError, ValueError):
+                        pass  # no value that was acknowledged, or no value at all
+                if not self._take(op, phase):
                     return op
-        except ValueProblem as problem:
-            assert op is not None
-            problem.index = op.index
-            raise
+                if op.f == "create" and op.type != "info":
+                    first, page = op.value & ~_IN_PAGE, self.values.page(op.value)
+                    end = first + _PAGE
         finally:
             self.tried += tried
             self.reads += reads
             self.acknowledged += acknowledged
         return None
 
+    def _take(self, op: Op, phase: str | None) -> bool:
+        """Takes an op of a client, unless its `f` is not ours.  Raises ValueProblem with the index of the op."""
+        try:
+            if op.server not in self.servers:
+                raise ValueProblem(f'"server" has to be a host of the run\'s ensemble, not {op.server!r}')
+            if op.f == "create":
+                self._create(op)
+            elif op.f == "read" and op.type == "ok":
+                self._read(op)
+            elif op.f == "read-all":
+                self._read_all(op, phase)
+        except ValueProblem as problem:
+            problem.index = op.index
+            raise
+        return op.f in ("create", "read", "read-all")
+
+    def _create(self, op: Op) -> None:
+        value = op.value
+        if type(value) is not int or value < 0:
+            raise ValueProblem(f"the value of 'create' has to be a number from 0 on, not {value!r}")
+        page, at = self.values.page(value), value & _IN_PAGE
+        known = page[at]
+        if op.type == "invoke":
+            if known != UNTRIED:
+                raise ValueProblem(
+                    f"'create' of {value} was invoked or answered before; "
+                    "a value is created once, and its invoke comes first"
+                )
+            self.tried += 1
+            page[at] = TRIED
+        elif op.type == "ok":
+            _check_answer(value, known, (FAILED, ABORTED), "fail", "ok")
+            if known not in COMMITTED:
+                self._commit(value, known)
+            self.acknowledged += 1
+            page[at] = ACKNOWLEDGED
+        elif op.type == "fail":
+            _check_answer(value, known, (ACKNOWLEDGED,), "ok", "fail")
+            if known == READ:
+                self._aborted(op, [value])
+            page[at] = ABORTED if known in COMMITTED else FAILED
+        elif known == UNTRIED:
+            page[at] = TRIED  # an answer shows that it was invoked
+
     def _commit(self, value: int, known: int) -> None:
-        """A read returned a value that was not committed by then."""
+        """A value that was not committed by then was read, or acknowledged."""
         self.values.page(value)[value & _IN_PAGE] = ABORTED if known == FAILED else READ
         for _, since in self.open_reads.values():
             since.append(value)

@@ -21,9 +21,9 @@ The rule.  While a server leads, its reports carry `evidence`:
 *   A leadership that still lasts when knowledge ends may show the rest in a report that nobody has: what it lacks is a
     reason for unknown, unless it was due a second before (in a history that was cut: 30 s before), whatever the error
     of its clock.
+*   The same goes for a leader that is killed within a second or while paused, and had shown nothing of a kind yet.
 
-Only reports of one server are compared, in that server's own order, so no clock error matters.  Memory: one leadership
-a host.
+Only reports of one server are compared, in that server's own order.  Memory: one leadership a host.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from typing import Any
 
 from checker.availability import Availability
 from checker.history import Op, Process
-from checker.promises.base import OF_LEADERS, Result, Violations
+from checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Result, Violations
 from checker.promises.leadership import Leadership, Leaderships
 from checker.servers import FOR_EVER
 from checker.vocabulary import CastVote, Started, State, Stopped
@@ -41,7 +41,7 @@ from checker.vocabulary import CastVote, Started, State, Stopped
 NEEDED = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLEADER acks"}
 
 FRESH_NS = 1_000_000_000
-"""A leader that had to show its evidence only this shortly before the history ended may not have come to show it."""
+"""A leader that had to show its evidence only this shortly before it died or the history ended had no time for it."""
 
 STRANGERS_MAX = 100
 """Maximum number of sids that are kept of those who are no voters."""
@@ -84,7 +84,7 @@ class Evidence:
     def feed(self, op: Op) -> None:
         ended, now = self.leaderships.take(op)
         if ended is not None:
-            self._end(op.process, ended)
+            self._end(op.process, ended, op)
         if now is not None:
             self._look(op, op.process, op.value, now)
 
@@ -123,20 +123,21 @@ class Evidence:
             room = STRANGERS_MAX - len(shown.sids - quorums.voters)
             shown.sids.update(new & quorums.voters, sorted(new - quorums.voters)[:room])
 
-    def _end(self, host: Process, leadership: _ShowingLeadership, ended: bool = True) -> None:
-        """Judges a leadership that is over, or (not `ended`) lasts when the history ends."""
+    def _end(self, host: Process, leadership: _ShowingLeadership, ended: Op | None) -> None:
+        """Judges a leadership that the op `ended` ended, or (None) that lasts when the history ends."""
         claims, shown = leadership.claims, leadership.shown
         self.judged += bool(claims)
-        due = list(claims) if claims or not ended or "votes" not in shown else ["votes"]
+        due = list(claims) if claims or ended is None or "votes" not in shown else ["votes"]
         lacking = [kind for kind in due if kind not in leadership.proven]
         if not lacking:
             return
-        early = [] if ended else [kind for kind in lacking if claims[kind].latest > self._known_until()]
-        if early:
+        early = [kind for kind in lacking if self._had_no_time(leadership, kind, ended)]
+        if early and len(self.unfinished) < VIOLATIONS_MAX:
             words = " and ".join(NEEDED[kind] for kind in early)
-            op = claims[early[0]]
-            self.unfinished.append(f"the history ends before {host}, established at op {op.index}, showed its {words}")
-            lacking = [kind for kind in lacking if kind not in early]
+            who = f"{host}, established at op {claims[early[0]].index},"
+            before = f"the history ends before {who}" if ended is None else f"{who} was killed before it"
+            self.unfinished.append(f"{before} showed its {words}")
+        lacking = [kind for kind in lacking if kind not in early]
         for kind in lacking:
             if kind in shown:
                 self._too_few(host, leadership.epoch, NEEDED[kind], shown[kind])
@@ -159,14 +160,19 @@ class Evidence:
         )
         self.violations.add(message, [shown.first, shown.last], [str(host)], shown.faults, shown.time)
 
-    def _known_until(self) -> int:
-        """Who was established after this time, in ns, may have shown its evidence in a report that nobody has."""
-        ends = self.world.knowledge_ends
-        return ends if ends != FOR_EVER else self.world.now - FRESH_NS
+    def _had_no_time(self, leadership: _ShowingLeadership, kind: str, ended: Op | None) -> bool:
+        """Whether this evidence may be in a report that nobody has, or that the server did not live to write."""
+        if ended is None:
+            ends = self.world.knowledge_ends
+            return leadership.claims[kind].latest > (ends if ends != FOR_EVER else self.world.now - FRESH_NS)
+        if ended.f != "stopped" or ended.value.how not in ("signal", "power") or kind in leadership.shown:
+            return False
+        paused = ("paused", str(ended.process)) in self.world.possible
+        return paused or leadership.claims[kind].latest > ended.earliest - FRESH_NS
 
     def finish(self) -> Result:
         for host, leadership in self.leaderships.under_way.items():
-            self._end(host, leadership, ended=False)
+            self._end(host, leadership, None)
         reasons = self.unfinished + ([] if self.judged else ["no established leader, so no evidence to look at"])
         return self.violations.result({"leaderships": self.judged}, reasons)
 

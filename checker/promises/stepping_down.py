@@ -17,9 +17,11 @@ still being synchronized (LearnerHandler's read timeout).  The ticks are whole, 
 followers once a tick, hence two more.  The last second is for a busy host.
 
 Clock errors: the loss counts from `Availability.settled`, and ends at the earliest instant that the op allows in which
-the leader no longer leads without a quorum.  Only that op, or the end of the history, tells how long it lasted.
+the leader no longer leads without a quorum.  A report that is sorted behind that op may still have come first:
 
-Memory: one entry a host.
+    n1 cut off at 1.0 s     healed at 4.0 s     n1 LOOKING at 4.2 s, error 2 s      n1 surely led alone until 2.2 s
+
+Memory: one entry a host, and the losses that seem longer than the bound.
 """
 
 from __future__ import annotations
@@ -28,6 +30,9 @@ from checker.availability import Availability
 from checker.history import Op
 from checker.promises.base import OF_THE_WORLD, Result, Violations, seconds
 from checker.vocabulary import EVERY, RunOp
+
+LOSSES_MAX = 1000
+"""Maximum number of losses that are kept of those longer than the bound; the others are counted."""
 
 
 def bound_ns(run: RunOp) -> int:
@@ -50,6 +55,13 @@ class Loss:
         """The index of the report that it leads."""
         self.epoch = state.epoch if state is not None else None
         self.faults = world.faults_now()
+        self.host = host
+        self.until = world.knowledge_ends
+        """The run time, in ns, at which it may have been over."""
+        self.until_ops: list[int] = []
+        """The index of the op that ended it, if one did."""
+        self.heard = world.now
+        """The run time, in ns, that the history had reached when it ended."""
 
 
 class SteppingDown:
@@ -60,7 +72,8 @@ class SteppingDown:
     def __init__(self, world: Availability) -> None:
         self.world = world
         self.bound_ns = bound_ns(world.run)
-        self.violations = Violations(self.name)
+        self.too_long: list[Loss] = []
+        self.more = 0
         self.lost: dict[str, Loss] = {}
         self._leading: list[str] = []
         self._revision = -1
@@ -69,42 +82,64 @@ class SteppingDown:
 
     def feed(self, op: Op) -> None:
         world = self.world
+        if self.too_long:
+            self._look_back(op)
         leading = world.leading
-        if not (leading or self.lost) or (leading is self._leading and world.revision == self._revision):
+        if not self.lost and (not leading or (leading is self._leading and world.revision == self._revision)):
             return
         self._leading, self._revision = leading, world.revision
         lost = [host for host in leading if not world.may_have_quorum(host) and world.fit(host)]
         if not (lost or self.lost):
             return
         for host in list(self.lost):
-            if host not in lost:
-                self._judge(host, op.earliest, op.index)
-                del self.lost[host]
+            if host not in lost or world.overtakes_a_stop(op, self.lost[host].since):
+                self._judge(self.lost.pop(host), op.earliest, [op.index])
         for host in lost:
             if host not in self.lost:
                 self.losses += 1
                 self.lost[host] = Loss(world, host, op)
 
-    def _judge(self, host: str, now: int, op_index: int | None) -> None:
-        loss = self.lost[host]
-        lasted = min(now, self.world.knowledge_ends) - loss.since
-        self.longest_ns = max(self.longest_ns, lasted)
-        if lasted > self.bound_ns:
-            message = (
-                f"{host} led epoch {loss.epoch} without a quorum for {seconds(lasted)} s "
-                f"(bound {seconds(self.bound_ns)} s; from op {loss.op})"
-            )
-            ops = [loss.state_op, loss.op] + ([op_index] if op_index is not None else [])
-            self.violations.add(
-                message, ops, [host], loss.faults, loss.since + self.bound_ns, (loss.since, loss.since + lasted)
-            )
+    def _judge(self, loss: Loss, until: int, ops: list[int]) -> None:
+        loss.until, loss.until_ops, loss.heard = min(until, loss.until), ops, self.world.now
+        lasted = loss.until - loss.since
+        if lasted > self.bound_ns and len(self.too_long) < LOSSES_MAX:
+            self.too_long.append(loss)
+        else:
+            self.more += lasted > self.bound_ns
+            self.longest_ns = max(self.longest_ns, lasted)
+
+    def _look_back(self, op: Op) -> None:
+        """Shortens the losses that `op` may have ended, though it is sorted behind their end."""
+        earliest = op.earliest
+        for loss in reversed(self.too_long):
+            if loss.heard <= earliest:
+                break
+            steps_down = op.process == loss.host and op.f == "state" and not op.value.established
+            if earliest < loss.until and (steps_down or self.world.interrupts(op, (loss.host,))):
+                loss.until, loss.until_ops = earliest, [op.index]
+
+    @property
+    def violations(self) -> Violations:
+        """As far as the ops so far show them."""
+        found = Violations(self.name)
+        for loss in self.too_long:
+            if loss.until - loss.since > self.bound_ns:
+                message = (
+                    f"{loss.host} led epoch {loss.epoch} without a quorum for {seconds(loss.until - loss.since)} s "
+                    f"(bound {seconds(self.bound_ns)} s; from op {loss.op})"
+                )
+                ops = [loss.state_op, loss.op, *loss.until_ops]
+                found.add(message, ops, [loss.host], loss.faults, loss.since + self.bound_ns, (loss.since, loss.until))
+        found.count += self.more if found.kept else 0
+        return found
 
     def finish(self) -> Result:
-        for host in list(self.lost):
-            self._judge(host, self.world.now, None)
+        for loss in self.lost.values():
+            self._judge(loss, self.world.end, [])
         stats = {
             "bound_s": seconds(self.bound_ns),
             "leaders_without_quorum": self.losses,
-            "longest_s": seconds(self.longest_ns),
+            "longest_s": seconds(max([self.longest_ns, *(loss.until - loss.since for loss in self.too_long)])),
         }
-        return self.violations.result(stats)
+        reasons = [f"only the first {LOSSES_MAX} leaders that seemed late were judged"] if self.more else []
+        return self.violations.result(stats, reasons)

@@ -38,6 +38,8 @@ MISCHIEF = {
     "unknown-effect": 0.12,
     "toggle": 0.1,
     "unreadable": 0.02,
+    "flurry": 0.25,  # ops whose order is in doubt
+    "killed-leader": 0.06,  # before it has shown all its evidence
     "healed": 0.15,
     "starved": 0.2,
     "no-final-read": 0.1,

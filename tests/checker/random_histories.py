@@ -32,9 +32,8 @@ class RandomHistory:
     tail: bytes = b""  # a last line that was cut
 
     def write(self, path: Path) -> None:
-        lines = [msgspec.json.encode(op) + b"\n" for op in self.ops]
         path.unlink(missing_ok=True)  # ext4 flushes a file that is written anew: a millisecond
-        path.write_bytes(b"".join(lines) + self.tail)
+        path.write_bytes(msgspec.json.Encoder().encode_lines(self.ops) + self.tail)
 
     def without(self, places: range) -> RandomHistory:
         """The history without the ops at these places; those behind move up, so no more lines are missing."""

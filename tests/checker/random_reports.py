@@ -63,8 +63,8 @@ class RandomReports:
         op = {"time": self.now, "process": process, "type": type, "f": f, "value": value, **more}
         self.told.append((self.now, len(self.told), op))
 
-    def report(self, host: str, f: str, value: Value, ago: int = 0) -> None:
-        error = self.error[host]
+    def report(self, host: str, f: str, value: Value, ago: int = 0, error: int | None = None) -> None:
+        error = self.error[host] if error is None else error
         if self.goes_wrong("clock-changes"):
             error = self.rng.choice((0, *ERRORS))
         wrong = self.rng.randrange(-error, error + 1)

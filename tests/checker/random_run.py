@@ -109,6 +109,11 @@ class RandomRun(RandomReports):
         if self.rng.random() < 0.8:
             self.state(leader, "LEADING", "synchronization", **established, **shown())
             self.wait(0.1)
+            if self.goes_wrong("killed-leader"):
+                self.wait(1.5)
+                self.report(leader, "stopped", {"how": self.rng.choice(("exit", "signal", "power"))})
+                self.start(leader)
+                return
             if self.goes_wrong("out-of-turn"):
                 self.report(leader, "state", {"sid": self.sid(leader), "role": "LOOKING"}, ago=SECOND)
         self.current[leader] = self.epoch
@@ -336,6 +341,8 @@ class RandomRun(RandomReports):
             value["runs_ordinarily"] = True
         self.faults[value["fault"]] = (kind, value)
         self.do(kind, value)
+        if self.goes_wrong("flurry"):
+            self.flurry()
         if self.rng.random() < 0.1:
             changed = {**value, "step": "change", "effects": self.rng.choice(([], effects, self.fault()[1]))}
             self.faults[value["fault"]] = (kind, changed)
@@ -353,6 +360,20 @@ class RandomRun(RandomReports):
     def heal(self, fault: str) -> None:
         host = self.rng.choice(self.hosts)
         self.report(host, "healed", {"faults": self.rng.choice((None, [fault], ["f0"]))})
+
+    def flurry(self) -> None:
+        """A voter stops by itself, and other ops follow so soon that their order is in doubt."""
+        rng, victim = self.rng, self.rng.choice(self.voters)
+        self.down.add(victim)
+        for f in ("stopped", *rng.choices(("stopped", "stopped", "healed", "started", "starved"), k=3)):
+            host = victim if f == "stopped" else rng.choice(self.hosts)
+            self.report(host, f, {}, error=rng.choice((0, 0, 1, 2, 3) if rng.random() < 0.98 else (150,)) * SECOND)
+            self.wait(1)
+            if rng.random() < 0.5:
+                step = rng.choice(("arm", "start", "change", "stop"))
+                self.nemesis("ok", "link", {"fault": "flurry", "step": step, "effects": []})
+        self.nemesis("ok", "link", {"fault": "flurry", "step": "stop"})
+        self.wait(4)
 
     def end_fault(self) -> None:
         name = self.rng.choice(sorted(self.faults))

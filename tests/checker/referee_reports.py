@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 from tests.checker.referee_case import INVALID, NOT_JUDGED, UNKNOWN, VALID, Case
-from tests.checker.referee_world import Value, is_established, is_number, is_silent, latest, said
+from tests.checker.referee_world import Value, earliest, is_established, is_number, is_silent, latest, said
 
 
 def unique_leader(case: Case) -> str:
@@ -133,14 +133,26 @@ def evidence(case: Case) -> str:
         for leadership in leaderships(reports):
             established = [op for op in leadership if is_established(op["value"])]
             ever |= bool(established)
-            lacks = lacks_evidence(case, host, leadership)
-            if lacks:
-                ended = reports[-1] is not leadership[-1]
-                since = [owed_since(kind, established) for kind in lacks] if established else []
-                if ended or any(time <= shown_until(case) for time in since):
+            for kind in lacks_evidence(case, host, leadership):
+                ending = next((op for before, op in pairwise(reports) if before is leadership[-1]), None)
+                if ending is None:
+                    excused = not established or owed_since(kind, established) > shown_until(case)
+                else:
+                    silent = all((op["value"].get("evidence") or {}).get(kind) is None for op in leadership)
+                    excused = silent and is_kill(ending) and had_no_time(case, ending, owed_since(kind, established))
+                if not excused:
                     guilty.add(host)
                 doubtful |= bool(established)
     return case.of_silence(guilty, unknown=doubtful or not ever)
+
+
+def had_no_time(case: Case, kill: Value, since: int) -> bool:
+    world = case.worlds[case.sorted.index(kill)]
+    return earliest(kill) - since < 10**9 or ("paused", kill["process"]) in world.faults.possible
+
+
+def is_kill(op: Value) -> bool:
+    return op["f"] == "stopped" and said(op).get("how") in ("signal", "power")
 
 
 def owed_since(kind: str, established: list[Value]) -> int:

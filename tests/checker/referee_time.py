@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from tests.checker.referee_case import UNKNOWN, Case
 from tests.checker.referee_world import (
@@ -19,6 +19,9 @@ from tests.checker.referee_world import (
 
 Spell = tuple[Value, float, float]
 """A state, and from when to when it is possibly current."""
+Hosts = frozenset[str]
+Telling = Callable[[Value, World], bool]
+"""Whether a `state` of a span's host, with the world after it, may have ended the span."""
 
 
 def spans(values: Sequence[object]) -> list[tuple[int, int | None]]:
@@ -27,22 +30,68 @@ def spans(values: Sequence[object]) -> list[tuple[int, int | None]]:
     return list(zip(begins, [*begins[1:], None], strict=True))
 
 
-def settled(case: Case, n: int, hosts: Iterable[str]) -> int:
+def own_stops(case: Case, n: int) -> dict[str, int]:
+    """The voters that do not run by their own report alone after place n, and the latest time of their last stop."""
+    world = case.worlds[n]
+    return {
+        voter: latest(op)
+        for voter in case.ensemble.voters
+        if world.runs[voter] is False and not {("down", voter), ("paused", voter)} & world.faults.sure
+        for op in case.sorted[: n + 1]
+        if op["process"] == voter and op["f"] == "stopped"
+    }
+
+
+def settled(case: Case, n: int, hosts: Hosts) -> int:
     """The time that is settled for the op at place n and these hosts."""
-    so_far, world = case.sorted[: n + 1], case.worlds[n]
-    times = [latest(case.sorted[n]), *(latest(op) for op in so_far if op["process"] in hosts)]
-    for voter in set(case.ensemble.voters) - set(hosts):
-        by_fault = ("down", voter) in world.faults.sure or ("paused", voter) in world.faults.sure
-        stops = [op for op in so_far if op["process"] == voter and op["f"] == "stopped"]
-        if world.runs[voter] is False and not by_fault and stops:
-            times.append(latest(stops[-1]))
-    return max(times)
+    so_far = case.sorted[: n + 1]
+    times = [op["time"] for op in so_far if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
+    times += [latest(op) for op in so_far if op["process"] in hosts]
+    return int(max([latest(case.sorted[n]), *times, *own_stops(case, n).values()]))
 
 
-def closes(case: Case, n: int | None) -> float:
-    """When what the op at place n ends is over, or what nothing ends, as far as silence means something."""
-    over = max(op["time"] for op in case.sorted) if n is None else earliest(case.sorted[n])
-    return min(over, case.known_until())
+def gives_back(case: Case, op: Value) -> bool:
+    if op["process"] == "nemesis":
+        return op["value"]["step"] in ("change", "stop")
+    return op["f"] in ("started", "healed") and op["process"] in case.ensemble.voters
+
+
+def may_precede_a_stop(case: Case, n: int, begin: int) -> bool:
+    """Whether the op at place n ends a span that began then: "An earlier stop may have come later"."""
+    op = case.sorted[n]
+    return gives_back(case, op) and any(
+        case.worlds[n].situation.is_gone(voter) and stop > max(begin, earliest(op))
+        for voter, stop in own_stops(case, n).items()
+    )
+
+
+def later_ends(case: Case, n: int, hosts: Hosts, telling: Telling) -> list[int]:
+    """The earliest times of the reports behind place n that count in "A later report may have ended it"."""
+    return [
+        earliest(op)
+        for op, world in zip(case.sorted[n + 1 :], case.worlds[n + 1 :], strict=True)
+        if (op["process"] in case.ensemble.voters and op["f"] in ("started", "healed"))
+        or (op["process"] in hosts and op["f"] in ("started", "healed", "stopped", "starved"))
+        or (op["process"] in hosts and op["f"] == "state" and telling(op, world))
+    ]
+
+
+def closes(case: Case, n: int | None, hosts: Hosts, telling: Telling) -> float:
+    """When the span that the op at place n ends is over, or one that no op ends, as far as silence means something."""
+    if n is None:
+        ends = [op["time"] for op in case.sorted if op["process"] == "controller" and op["f"] == "end"]
+        return float(min(max(op["time"] for op in case.sorted), case.known_until(), *ends))
+    return min(earliest(case.sorted[n]), case.known_until(), *later_ends(case, n, hosts, telling))
+
+
+def measured(case: Case, first: int, over: int | None, hosts: Hosts, telling: Telling) -> Iterator[tuple[float, float]]:
+    """The beginning and the end of each span of a condition that holds from place `first` until place `over`."""
+    begin = settled(case, first, hosts)
+    for n in range(first + 1, len(case.sorted) if over is None else over):
+        if may_precede_a_stop(case, n, begin):
+            yield begin, closes(case, n, hosts, telling)
+            begin = settled(case, n, hosts)
+    yield begin, closes(case, over, hosts, telling)
 
 
 # Convergence
@@ -88,6 +137,10 @@ def may_have_converged(
     return found
 
 
+def is_behind_its_kill(op: Value, world: World) -> bool:
+    return op["value"]["role"] in ("LEADING", "FOLLOWING") and world.runs[op["process"]] is False
+
+
 def convergence(case: Case) -> str:
     settings = case.value["settings"]
     bound = case.bound(
@@ -99,25 +152,28 @@ def convergence(case: Case) -> str:
         return UNKNOWN
     broken = False
     owed = [world.situation.majority for world in case.worlds]
-    spells = {voter: spells_of(case, voter) for voter in case.ensemble.voters} if any(owed) else {}
+    spells: dict[str, list[Spell]] = {}  # most histories have no window that is long enough to need them
     for n, over in spans(owed):
         majority = owed[n]
         if majority is None:
             continue
-        until = closes(case, over)
-        last = float(settled(case, n, majority))  # up to when the majority was without a leader at most
-        for begin, end in sorted([*may_have_converged(case, spells, majority), (until, until)]):
-            broken |= min(begin, until) - last > bound
-            last = max(last, end)
+        for opens, until in measured(case, n, over, majority, is_behind_its_kill):
+            if until - opens <= bound:
+                continue
+            spells = spells or {voter: spells_of(case, voter) for voter in case.ensemble.voters}
+            last = opens  # up to when the majority was without a leader at most
+            for begin, end in sorted([*may_have_converged(case, spells, majority), (until, until)]):
+                broken |= min(begin, until) - last > bound
+                last = max(last, end)
     return case.of_time(broken=broken, unknown=not (is_shown(case, "majority") and is_shown(case, "everyone")))
 
 
 def tells_of_long_ago(case: Case) -> bool:
     """Whether a report of a voter may be of over two minutes before the time of an op that counts before it."""
-    greatest = float("-inf")
+    greatest, reports = float("-inf"), (*REPORTS, "healed", "starved")
     for op in case.sorted:
         greatest = max(greatest, op["time"])
-        if op["f"] in REPORTS and op["process"] in case.ensemble.voters and earliest(op) < greatest - WINDOW_NS:
+        if op["f"] in reports and op["process"] in case.ensemble.voters and earliest(op) < greatest - WINDOW_NS:
             return True
     return False
 
@@ -146,14 +202,16 @@ def shows(case: Case, act: str, world: World) -> bool:
 
 
 def stepping_down(case: Case) -> str:
+    """Judges every span: the referee's histories are too short to reach the limit of 1,000."""
     settings = case.value["settings"]
     bound = case.bound("stepping_down_s", max(settings["init_limit"], settings["sync_limit"]) + 2, 1000)
     alone = [world.lead_without_quorum() for world in case.worlds]
     broken = any(
-        closes(case, over) - settled(case, n, {leader}) > bound
+        end - begin > bound
         for leader in set().union(*alone)
         for n, over in spans([leader in leaders for leaders in alone])
         if leader in alone[n]
+        for begin, end in measured(case, n, over, frozenset({leader}), lambda op, _: not is_established(op["value"]))
     )
     return case.of_time(broken=broken, unknown=False)
 

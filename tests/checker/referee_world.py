@@ -418,6 +418,8 @@ Situations = dict[Any, Situation]
 
 
 def next_world(last: World, op: Value, situations: Situations) -> World:
+    if op["process"] == "nemesis" and op["value"]["step"] == "arm":
+        return last
     faults, runs, states, starved = last.faults, dict(last.runs), dict(last.states), last.starved
     host, f, value, phase = op["process"], op["f"], said(op), last.phase
     if host == "nemesis":
@@ -462,7 +464,11 @@ def worlds(sorted_ops: list[Value], ensemble: Ensemble) -> list[World]:
     world = World(None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), nobody)
     situations: Situations = {}
     found = []
-    for op in sorted_ops:
-        world = next_world(world, op, situations)
+    for n, op in enumerate(sorted_ops):
+        outdated = op["f"] == "recovered" and any(
+            (other["process"], other["f"]) == (op["process"], "starved") and other["index"] > op["index"]
+            for other in sorted_ops[:n]
+        )
+        world = world if outdated else next_world(world, op, situations)
         found.append(world)
     return found

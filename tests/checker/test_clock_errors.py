@@ -1,0 +1,247 @@
+"""An error in the time of a report accuses nobody, as long as the report states it.
+
+The referee cannot show that: it reads the same page as the checkers.  The simulator can, since it knows the true times.
+The stories below test each rule of docs/history.md about such errors, on both sides of its boundary.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterable
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from checker.history import History, Op
+from checker.routing import Routing
+from checker.verdict import Verdict, conclude
+from harness.simulator.run import simulate
+from tests.checker.comparison import in_words
+from tests.checker.story import Story, cut
+
+SECOND = 10**9
+NANOSECOND_S = 1e-9
+
+
+def at_its_bounds(seed: int) -> list[Op]:
+    """A simulated run without its clients, with bounds that its servers keep by a millisecond."""
+    run = simulate(seed)
+    stats = {result.name: result.stats for result in run.verdict.results}
+    run.ops[0].value["bounds"] = {
+        "convergence_s": stats["convergence"]["longest_without_leader_s"] + 0.001,
+        "stepping_down_s": stats["stepping-down"]["longest_s"] + 0.001,
+    }
+    return [op for op in run.ops if not isinstance(op.process, int)]
+
+
+def blurred(ops: Iterable[Op], random: Random) -> list[Op]:
+    """The same ops; the times of some hosts, or of some of their reports, are wrong within their stated error."""
+    found = [copy.copy(op) for op in ops]
+    for host in found[0].value["ensemble"]:
+        error, share = random.choice([0, SECOND // 100, SECOND // 4, SECOND]), random.choice([0.2, 1])
+        offsets = random.choice([[error], [-error], range(-error, error + 1)])
+        for op in found:
+            if op.process == host and random.random() < share:
+                op.time, op.time_error = op.time + random.choice(offsets), error
+    return found
+
+
+def verdict_on(ops: list[Op]) -> Verdict:
+    routing = Routing()
+    routing.feed(ops)
+    return conclude(routing, History("none"), ())
+
+
+@pytest.mark.parametrize("seed", [*range(7), 19, 52, 136])
+def test_servers_that_only_just_keep_their_bounds_are_not_accused_whatever_the_errors(seed: int) -> None:
+    ops = at_its_bounds(seed)
+    for trial in range(30):
+        assert not verdict_on(blurred(ops, Random(30 * seed + trial))).violations, trial
+
+
+def nemesis(story: Story, step: str, at: float, effects: Any = (), fault: str = "f2", type: str = "ok") -> None:
+    story.tell("nemesis", type, "fault", {"fault": fault, "step": step, "effects": effects}, at=at)
+
+
+def report(story: Story, what: str, at: float, error_s: float = 0, **fields: Any) -> None:
+    """`what` is a host and an `f` or a role, such as "n1 started" or "n1 LOOKING"."""
+    host, f = what.split()
+    values = {"healed": {"faults": ["f0"]}, "ESTABLISHED": {"role": "LEADING", "epoch": 1, "established": True}}
+    value = values.get(f, {"role": f} if f.isupper() else {})
+    story.tell(host, "info", "state" if f.isupper() else f, value, at=at, time_error=round(error_s * SECOND), **fields)
+
+
+def split(one: str = "n1 n2 n3", other: str = "n4 n5") -> Story:
+    """A partition from second 10 to 20 that every server ignores.  n5 leads, and n6 is an observer."""
+    story = Story(6)
+    story.ops[0].value["ensemble"]["n6"]["role"] = "observer"
+    story.elect("n5", epoch=1, at=0.5)
+    nemesis(story, "start", 10, cut(one, other), fault="f1")
+    nemesis(story, "stop", 20, fault="f1", type="invoke")
+    story.end(at=200)
+    return story
+
+
+def assert_spans(story: Story, folder: Path, window_s: float, leader_s: float) -> None:
+    """The servers keep these bounds, and break bounds that are a nanosecond shorter."""
+    for less, broken in ((0, False), (NANOSECOND_S, True)):
+        story.ops[0].value["bounds"] = {"convergence_s": window_s - less, "stepping_down_s": leader_s - less}
+        found = in_words(story.check(folder))
+        assert (found["convergence"] == "invalid", found["stepping-down"] == "invalid") == (broken, broken)
+
+
+@pytest.mark.parametrize(("step", "window_s"), [("start", 8), ("stop", 8), ("arm", 9)])
+def test_no_span_begins_before_a_fault_that_is_sorted_before_it(step: str, window_s: int, tmp_path: Path) -> None:
+    story = split(other="n5")
+    report(story, "n4 LOOKING", 10.5, 3, host_time=1)
+    story.told[-1][2].time = 13 * SECOND  # this sorts the stop, which opens the window, behind the nemesis
+    report(story, "n4 stopped", 11, host_time=2)
+    nemesis(story, step, 12)
+    assert_spans(story, tmp_path, window_s, 10)
+
+
+@pytest.mark.parametrize(
+    ("what", "window_s", "leader_s"),
+    [
+        *[(f"{voter} {f}", 8, 8) for voter in ("n1", "n4", "n5") for f in ("started", "healed")],
+        *[(f"n1 {f}", 8, 10) for f in ("stopped", "starved")],
+        *[(f"n5 {f}", 10, 8) for f in ("stopped", "starved", "LOOKING", "LEADING")],
+        *[(what, 10, 10) for what in ("n6 started", "n6 healed", "n4 stopped", "n4 starved", "n1 recovered")],
+        *[(what, 10, 10) for what in ("n5 ESTABLISHED", "n1 FOLLOWING", "n1 LOOKING")],
+    ],
+)
+def test_a_later_report_may_have_ended_a_span(what: str, window_s: int, leader_s: int, tmp_path: Path) -> None:
+    story = split()
+    report(story, what, 21, 3)
+    assert_spans(story, tmp_path, window_s, leader_s)
+
+
+@pytest.mark.parametrize(
+    ("what", "window_s"), [("n1 LEADING", 8), ("n1 FOLLOWING", 8), ("n1 LOOKING", 10), ("n4 FOLLOWING", 10)]
+)
+def test_a_state_behind_its_kill_may_have_ended_a_window(what: str, window_s: int, tmp_path: Path) -> None:
+    story = split()
+    nemesis(story, "start", 20.5, [{"down": ["n1", "n4"]}])
+    report(story, what, 21, 3)
+    assert_spans(story, tmp_path, window_s, 10)
+
+
+@pytest.mark.parametrize(("at", "span_s"), [(20 - NANOSECOND_S, 10), (20, 8)])
+def test_only_a_report_behind_the_end_of_a_span_shortens_it(at: float, span_s: int, tmp_path: Path) -> None:
+    story = split()
+    report(story, "n4 started", at, 2)
+    assert_spans(story, tmp_path, span_s, span_s)
+
+
+@pytest.mark.parametrize("at", [14 - NANOSECOND_S, 14])
+@pytest.mark.parametrize("what", ["change", "stop", "n1 healed", "start", "arm", "n6 healed", "n6 started"])
+def test_giving_something_back_splits_a_span_if_a_stop_may_be_later(what: str, at: float, tmp_path: Path) -> None:
+    story = split()
+    report(story, "n4 stopped", 11, 3)
+    (report if " " in what else nemesis)(story, what, at)
+    span_s = 6 if at < 14 and what in ("change", "stop", "n1 healed") else 10
+    assert_spans(story, tmp_path, span_s, span_s)
+
+
+@pytest.mark.parametrize(("at", "window_s"), [(14 - NANOSECOND_S, 6), (14, 10)])
+def test_the_start_of_a_voter_gives_something_back(at: float, window_s: int, tmp_path: Path) -> None:
+    story = split()
+    report(story, "n4 stopped", 11, 3)
+    report(story, "n5 stopped", 12)
+    report(story, "n5 started", at)
+    assert_spans(story, tmp_path, window_s, 2)
+
+
+@pytest.mark.parametrize(("error_s", "span_s"), [(1.5, 8), (1.5 + NANOSECOND_S, 4)])
+def test_a_stop_before_the_beginning_splits_no_span(error_s: float, span_s: int, tmp_path: Path) -> None:
+    story = split()
+    report(story, "n4 stopped", 9, 3)  # so the spans begin at 12
+    report(story, "n4 stopped", 10.5, error_s)
+    report(story, "n4 healed", 11, 5)
+    assert_spans(story, tmp_path, span_s, span_s)
+
+
+@pytest.mark.parametrize(
+    ("effect", "type", "span_s"),
+    [("down", "ok", 10), ("paused", "ok", 10), ("down", "info", 10), ("paused", "info", 6)],
+)
+def test_only_a_voter_gone_by_its_own_report_splits_a_span(effect: str, type: str, span_s: int, tmp_path: Path) -> None:
+    story = split()
+    report(story, "n4 stopped", 11, 3)
+    nemesis(story, "start", 11.5, [{effect: ["n4"]}], fault="f3", type=type)
+    nemesis(story, "stop", 12)
+    assert_spans(story, tmp_path, span_s, span_s)
+
+
+@pytest.mark.parametrize("error_s", [120, 120 + NANOSECOND_S])
+@pytest.mark.parametrize("what", ["n4 healed", "n4 starved", "n4 recovered", "n6 healed", "n6 starved"])
+def test_a_report_blurred_by_over_two_minutes_withdraws_convergence(what: str, error_s: float, tmp_path: Path) -> None:
+    story = split()
+    report(story, what, 190, error_s)
+    withdrawn = error_s > 120 and what in ("n4 healed", "n4 starved")
+    assert in_words(story.check(tmp_path))["convergence"] == ("unknown" if withdrawn else "invalid")
+
+
+@pytest.mark.parametrize(("spans", "verdict"), [(1000, "valid"), (1001, "unknown")])
+def test_only_the_first_thousand_long_spans_of_leaders_are_judged(spans: int, verdict: str) -> None:
+    story = Story(3, bounds={"stepping_down_s": 0.001})
+    story.elect("n3", epoch=1, at=0.5)
+    for n in range(spans):
+        nemesis(story, "start", 1 + n / 100, cut("n3", "n1 n2"))
+        nemesis(story, "stop", 1.005 + n / 100)
+    report(story, "n3 LOOKING", 20, 19)  # this excuses every span that is judged
+    story.end(at=40)
+    assert in_words(verdict_on(story.ops))["stepping-down"] == verdict
+
+
+@pytest.mark.parametrize(("kind", "since"), [("votes", 1.02), ("epoch_acks", 1.02), ("newleader_acks", 1.04)])
+@pytest.mark.parametrize(
+    ("how", "shown", "after_s", "verdict"),
+    [
+        *[(how, None, 1 - NANOSECOND_S, "unknown") for how in ("signal", "power")],
+        *[(how, None, 1, "invalid") for how in ("signal", "power")],
+        *[(how, None, 0.5, "invalid") for how in ("exit", None)],
+        *[("signal", shown, 0.5, "invalid") for shown in ([3], [])],
+    ],
+)
+def test_a_killed_leader_had_a_second_to_show_its_evidence(
+    *, kind: str, since: float, how: str | None, shown: Any, after_s: float, verdict: str, tmp_path: Path
+) -> None:
+    story = Story(3)
+    story.lead("n3", 1, 1, **{kind: shown})
+    story.tell("n3", "info", "stopped", {"how": how}, at=since + after_s + 2)
+    for op in story.ops[-3:]:
+        op.time_error = SECOND  # the errors of the state and of the stop both count for the leader
+    story.end(at=9)
+    assert in_words(story.check(tmp_path))["evidence"] == verdict
+
+
+@pytest.mark.parametrize(("resumed", "verdict"), [(None, "unknown"), (3, "invalid")])
+def test_a_leader_that_is_killed_while_paused_had_no_time(resumed: int | None, verdict: str, tmp_path: Path) -> None:
+    story = Story(3)
+    story.lead("n3", 1, 1, newleader_acks=None)
+    story.fault("f1", "pause", [{"paused": ["n3"]}], begin=1.04, end=resumed)
+    story.stopped("n3", at=5)
+    story.end(at=9)
+    assert in_words(story.check(tmp_path))["evidence"] == verdict
+
+
+def test_no_span_goes_on_after_the_end_of_the_run(tmp_path: Path) -> None:
+    story = split()
+    story.drop("fault", 20)
+    report(story, "n6 LOOKING", 199, 5)
+    story.told[-1][2].time = 204 * SECOND
+    assert_spans(story, tmp_path, 190, 190)
+
+
+def test_a_recovery_does_not_end_a_starvation_that_was_reported_after_it(tmp_path: Path) -> None:
+    story = split()
+    for host in ("n1", "n5"):
+        report(story, f"{host} starved", 7)
+        report(story, f"{host} recovered", 9, 0.5)
+        report(story, f"{host} starved", 9.1, 0.5)
+        story.told[-1][2].time -= SECOND // 5
+        report(story, f"{host} recovered", 18)
+    assert_spans(story, tmp_path, 2, 2)
