@@ -65,6 +65,8 @@ class Availability(Servers):
         self._known = self._fit = self._once_fit = 0  # sets of hosts, as in `Conditions`
         self._settled = dict.fromkeys(hosts, -FOR_EVER)
         """The greatest latest time, in ns, of the reports of each host."""
+        self._not_before = dict.fromkeys(hosts, -FOR_EVER)
+        """The greatest earliest time, in ns, of the states of each host."""
         self._in_words: tuple[int, frozenset[Atom]] = (0, frozenset())
 
     def share(self, conditions: Conditions) -> None:
@@ -114,6 +116,8 @@ class Availability(Servers):
             self.now = time
         if time + error > self._settled[host]:  # noqa: PLR1730
             self._settled[host] = time + error
+        if time - error > self._not_before[host]:  # noqa: PLR1730
+            self._not_before[host] = time - error
         last = self.states[host]
         if last is None:
             if self.running[host] is False:
@@ -167,7 +171,11 @@ class Availability(Servers):
     @property
     def end(self) -> int:
         """The run time, in ns, up to which what no op has ended is known to last."""
-        return min(self.now, self.conditions.ended)
+        return min(self.now, max(self.conditions.ended, self.conditions.last_step, *self._not_before.values()))
+
+    def earliest(self, op: Op) -> int:
+        """The run time, in ns, before which a report did not happen: it came after its server's earlier states."""
+        return op.earliest if op.f == "starved" else max(op.earliest, self._not_before.get(str(op.process), -FOR_EVER))
 
     def fit(self, host: str) -> bool:
         """Whether it surely runs in a known state, gets the processor, and suffers nothing that keeps it from work."""
@@ -197,7 +205,7 @@ class Availability(Servers):
 
     def may_have_quorum(self, host: str) -> bool:
         """Whether the voters that may still be talking with `host`, itself included, hold a quorum."""
-        return host in (self.majority or ()) or self.electorate.may_have_quorum(self.conditions, host)
+        return self.electorate.may_have_quorum(self.conditions, host)
 
     def connected_quorum(self) -> bool:
         """Whether fit voters that hear each other, directly or through others of them, hold a quorum, while no fault is

@@ -123,6 +123,8 @@ class Conditions:
         """The hosts whose servers have no known state after the last op."""
         self.stopped_at: dict[str, int] = {}
         """The latest time, in ns, of the last `stopped` of each host."""
+        self.paused_at: dict[str, int] = {}
+        """The time, in ns, at which a pause of each server last became possible."""
         self.last_stop = -FOR_EVER
         """No `stopped` so far can have happened after this time, in ns."""
         self.last_step = -FOR_EVER
@@ -154,7 +156,8 @@ class Conditions:
 
     def _fault(self, op: Op, value: FaultOp) -> bool:
         name, possible, sure = value.fault, self.possible, self.sure
-        self.last_step = max(self.last_step, op.time)
+        if op.time > self.last_step:  # noqa: PLR1730 - twice as fast as max
+            self.last_step = op.time
         if op.type == "invoke":
             self.under_way.add(name)
         else:
@@ -170,6 +173,8 @@ class Conditions:
             return False
         if op.type == "ok" and value.step == "stop" and (back := possible & ~self.possible & self.effects.downs):
             self._run(back, True)  # that is verified, whether or not they report it
+        if paused := self.effects.paused(self.possible & ~possible):
+            self.paused_at.update(dict.fromkeys(self.effects.hosts_down(paused), op.time))
         self._conclude()
         return True
 

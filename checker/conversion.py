@@ -95,24 +95,24 @@ def typed(op: Op, run: RunOp | None) -> bool:
         value: Any = _state(op.value) if kind is State else _convert(op.value, kind)
     except msgspec.ValidationError as error:
         raise ValueProblem(f"the value of {f!r} is not right: {error}") from None
-    if kind is RunOp:
+    if kind is FaultOp and run is not None:
+        _compact(value, f, run)
+    elif kind is RunOp:
         _check_run(value)
     elif run is None:
         raise ValueProblem('the first op has to be "run", by the process "controller"')
     else:
-        _check(process, f, value, run)
+        _check(process, value, run)
     op.value = value
     return True
 
 
-def _check(process: Process, f: str, value: Any, run: RunOp) -> None:
+def _check(process: Process, value: Any, run: RunOp) -> None:
     kind = type(value)
     if kind is State or kind is Started or kind is OnDisk:
         _check_server(process, value, run.ensemble[str(process)])
     if kind is State or kind is OnDisk:
         _check_group(value.group, run)
-    elif kind is FaultOp:
-        _compact(value, f, run)
     elif kind is GroupOp:
         _add_group(value, run)
 
@@ -162,7 +162,7 @@ def _sids(kind: str, shown: Any) -> list[int] | dict[int, Any] | None:
     if not isinstance(shown, list | dict):
         raise ValueProblem(f"evidence.{kind} has to be a list of sids, or an object by sid, not {shown!r}")
     for sid in shown:
-        if type(sid) is not int and not (isinstance(sid, str) and re.fullmatch("-?[0-9]+", sid) and len(sid) < 100):
+        if type(sid) is not int and not (isinstance(sid, str) and re.fullmatch("-?[0-9]{1,4300}", sid)):
             raise ValueProblem(f"evidence.{kind}: {sid!r} is not a sid")
     return [int(sid) for sid in shown] if isinstance(shown, list) else {int(sid): said for sid, said in shown.items()}
 

@@ -1,10 +1,11 @@
-"""Decodes the lines of a history whose run is known.  It exists for speed alone: no verdict depends on it.
+"""Decodes the lines of a history whose run is known.  It exists for speed alone.
 
 Most of a `state` is for people, such as its vote and its reason.  To build all that, and then a typed value of it,
 takes nearly twice as long as to decode the typed value from the text.  But to decode each value by itself slows the ops
-of clients down.  So each chunk is decoded in the way that would have suited the one before.
+of clients down.  So each chunk is decoded in the way that would have suited those before.
 
-Whatever is unusual is refused here.  The reader then decodes it in the plain way, or says what is wrong.
+Whatever is unusual is refused here.  The reader then decodes it in the plain way, or says what is wrong.  There is
+one difference: a number that Python cannot hold, such as 1e999, passes here in a field that no checker reads.
 """
 
 from __future__ import annotations
@@ -42,18 +43,20 @@ class Decoding:
 
     def __init__(self, run: RunOp) -> None:
         self._hosts = frozenset(run.ensemble)
-        self._many_reports = False
+        self._bytes = self._ops = 0
 
     def decode_lines(self, lines: bytes) -> list[Op]:
         """The ops; a `state` may have its typed value.  Raises one of `NO_OP`."""
         hosts = self._hosts
-        values_as_text = self._many_reports and lines.isascii()  # text that is skipped is not checked for UTF-8
+        # Text that is skipped is not checked for UTF-8.
+        values_as_text = self._bytes > REPORT_BYTES * self._ops and lines.isascii()
         ops = _decoder(hosts, values_as_text)(lines)
         for op in ops if values_as_text else ():
             text = op.value
             if text is not None:
                 op.value = _state(text) if op.f == "state" and op.process in hosts else _anything(text)
-        self._many_reports = len(lines) > REPORT_BYTES * len(ops)
+        self._bytes += len(lines)
+        self._ops += len(ops)
         return ops
 
 

@@ -1,7 +1,7 @@
 """What the voters of a group can achieve under some conditions: which majority has to have a leader, who has a quorum.
 
-The answer depends on who is fit, who is gone, and which links are cut.  Few such situations come up, again and again
-and in every group, so each is worked out once.  A set of hosts is an `int`, as in `checker.conditions`.
+The answer depends on who is fit, who is gone, and which links are cut.  Few such situations come up, again and again,
+so each is worked out once.  A set of hosts is an `int`, as in `checker.conditions`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ REMEMBERED_MAX = 1000
 
 
 class Electorate:
-    """The voters of a run, or of all its groups with the same members."""
+    """The voters of a run, or of one of its groups."""
 
     def __init__(self, run: RunOp) -> None:
         self.run = run
@@ -43,6 +43,8 @@ class Electorate:
     def _find_majority(self, conditions: Conditions, fit: int) -> frozenset[str] | None:
         if self._quorum(self.voters & fit) is None:
             return None
+        if not conditions.possible & self.effects.links:
+            return None if self.voters & ~(conditions.gone | fit) else self._quorum(self.voters & fit)
         _, cut = self.effects.apart(conditions.sure)
         for group in _groups(self.voters & ~conditions.gone, cut):
             if not group & ~fit and (hosts := self._quorum(group)) is not None:

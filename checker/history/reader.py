@@ -136,7 +136,7 @@ class History(Iterable[Op]):
                             self.path, line, f"the line is longer than {LINE_BYTES_MAX} bytes: not a history"
                         )
                     continue
-                whole, tail = tail + chunk[:end], chunk[end:]
+                whole, tail = tail + memoryview(chunk)[:end], chunk[end:]
                 ops = self._decode(whole, line)
                 line += len(ops)
                 after = self._check_indexes(ops, after, line - len(ops))

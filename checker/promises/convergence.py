@@ -165,20 +165,22 @@ class Convergence:
 
     def _look_back(self, op: Op) -> None:
         """Takes an op that may have happened before those that are sorted ahead of it."""
-        world, host, earliest = self.world, str(op.process), op.earliest
+        world, host = self.world, str(op.process)
         if op.f in ("stored", "recovered") or host not in world.voters:  # no other clock has a part in it
             return
-        if world.now - earliest > SETTLED_NS:
+        if world.now - op.earliest > SETTLED_NS:
             self.blurred = op.index
             return
         behind_its_kill = op.f == "state" and not world.running[host] and op.value.role in ("LEADING", "FOLLOWING")
         if op.f == "state" and not behind_its_kill:
             return
+        earliest = world.earliest(op)
         for window in reversed(self.closed):
             if window.closed_heard <= earliest:
                 break
-            ends = host in window.majority if behind_its_kill else world.interrupts(op, window.majority)
-            if ends and earliest < window.closed:
+            if earliest >= window.closed:
+                continue
+            if host in window.majority if behind_its_kill else world.interrupts(op, window.majority):
                 window.closed, window.closed_op = earliest, op.index
 
     def _open_or_close(self, op: Op) -> None:

@@ -21,7 +21,8 @@ The rule.  While a server leads, its reports carry `evidence`:
 *   A leadership that still lasts when knowledge ends may show the rest in a report that nobody has: what it lacks is a
     reason for unknown, unless it was due a second before (in a history that was cut: 30 s before), whatever the error
     of its clock.
-*   The same goes for a leader that is killed within a second or while paused, and had shown nothing of a kind yet.
+*   The same goes for a leader that had shown nothing of a kind yet, if it is killed within a second, or paused within a
+    second and then killed.
 
 Only reports of one server are compared, in that server's own order.  Memory: one leadership a host.
 """
@@ -167,8 +168,10 @@ class Evidence:
             return leadership.claims[kind].latest > (ends if ends != FOR_EVER else self.world.now - FRESH_NS)
         if ended.f != "stopped" or ended.value.how not in ("signal", "power") or kind in leadership.shown:
             return False
-        paused = ("paused", str(ended.process)) in self.world.possible
-        return paused or leadership.claims[kind].latest > ended.earliest - FRESH_NS
+        host, ran_until = str(ended.process), ended.earliest
+        if ("paused", host) in self.world.possible:
+            ran_until = min(ran_until, self.world.conditions.paused_at[host])
+        return leadership.claims[kind].latest > ran_until - FRESH_NS
 
     def finish(self) -> Result:
         for host, leadership in self.leaderships.under_way.items():

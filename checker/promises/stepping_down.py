@@ -88,7 +88,9 @@ class SteppingDown:
         if not self.lost and (not leading or (leading is self._leading and world.revision == self._revision)):
             return
         self._leading, self._revision = leading, world.revision
-        lost = [host for host in leading if not world.may_have_quorum(host) and world.fit(host)]
+        if not self.lost and world.majority is not None and world.majority.issuperset(leading):
+            return
+        lost = [host for host in leading if world.fit(host) and not world.may_have_quorum(host)]
         if not (lost or self.lost):
             return
         for host in list(self.lost):
@@ -110,7 +112,7 @@ class SteppingDown:
 
     def _look_back(self, op: Op) -> None:
         """Shortens the losses that `op` may have ended, though it is sorted behind their end."""
-        earliest = op.earliest
+        earliest = self.world.earliest(op)
         for loss in reversed(self.too_long):
             if loss.heard <= earliest:
                 break

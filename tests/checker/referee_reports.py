@@ -147,8 +147,12 @@ def evidence(case: Case) -> str:
 
 
 def had_no_time(case: Case, kill: Value, since: int) -> bool:
-    world = case.worlds[case.sorted.index(kill)]
-    return earliest(kill) - since < 10**9 or ("paused", kill["process"]) in world.faults.possible
+    n, ran_until = case.sorted.index(kill), earliest(kill)
+    if ("paused", kill["process"]) in case.worlds[n].faults.possible:
+        while n and ("paused", kill["process"]) in case.worlds[n - 1].faults.possible:
+            n -= 1
+        ran_until = min(ran_until, case.sorted[n]["time"])
+    return ran_until - since < 10**9
 
 
 def is_kill(op: Value) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import takewhile
 
 from tests.checker.referee_case import UNKNOWN, Case
 from tests.checker.referee_world import (
@@ -65,11 +66,19 @@ def may_precede_a_stop(case: Case, n: int, begin: int) -> bool:
     )
 
 
+def not_before(case: Case, op: Value) -> int:
+    ahead = [] if op["f"] == "starved" else takewhile(lambda other: other is not op, case.sorted)
+    return max(
+        earliest(one) for one in (op, *ahead) if one is op or (one["process"], one["f"]) == (op["process"], "state")
+    )
+
+
 def later_ends(case: Case, n: int, hosts: Hosts, telling: Telling) -> list[int]:
     """The earliest times of the reports behind place n that count in "A later report may have ended it"."""
     return [
-        earliest(op)
+        not_before(case, op)
         for op, world in zip(case.sorted[n + 1 :], case.worlds[n + 1 :], strict=True)
+        if earliest(op) < earliest(case.sorted[n])
         if (op["process"] in case.ensemble.voters and op["f"] in ("started", "healed"))
         or (op["process"] in hosts and op["f"] in ("started", "healed", "stopped", "starved"))
         or (op["process"] in hosts and op["f"] == "state" and telling(op, world))
@@ -79,7 +88,9 @@ def later_ends(case: Case, n: int, hosts: Hosts, telling: Telling) -> list[int]:
 def closes(case: Case, n: int | None, hosts: Hosts, telling: Telling) -> float:
     """When the span that the op at place n ends is over, or one that no op ends, as far as silence means something."""
     if n is None:
-        ends = [op["time"] for op in case.sorted if op["process"] == "controller" and op["f"] == "end"]
+        known = [op["time"] for op in case.sorted if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
+        known += [earliest(op) for op in case.sorted if op["f"] == "state"]
+        ends = [max([op["time"], *known]) for op in case.sorted if op["process"] == "controller" and op["f"] == "end"]
         return float(min(max(op["time"] for op in case.sorted), case.known_until(), *ends))
     return min(earliest(case.sorted[n]), case.known_until(), *later_ends(case, n, hosts, telling))
 

@@ -218,11 +218,15 @@ def test_a_killed_leader_had_a_second_to_show_its_evidence(
     assert in_words(story.check(tmp_path))["evidence"] == verdict
 
 
-@pytest.mark.parametrize(("resumed", "verdict"), [(None, "unknown"), (3, "invalid")])
-def test_a_leader_that_is_killed_while_paused_had_no_time(resumed: int | None, verdict: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("paused", "resumed", "verdict"), [(2.03, None, "unknown"), (2.04, None, "invalid"), (1.04, 3, "invalid")]
+)
+def test_a_leader_that_is_paused_until_it_is_killed_had_no_time(
+    paused: float, resumed: int | None, verdict: str, tmp_path: Path
+) -> None:
     story = Story(3)
     story.lead("n3", 1, 1, newleader_acks=None)
-    story.fault("f1", "pause", [{"paused": ["n3"]}], begin=1.04, end=resumed)
+    story.fault("f1", "pause", [{"paused": ["n3"]}], begin=paused, end=resumed)
     story.stopped("n3", at=5)
     story.end(at=9)
     assert in_words(story.check(tmp_path))["evidence"] == verdict
@@ -245,3 +249,19 @@ def test_a_recovery_does_not_end_a_starvation_that_was_reported_after_it(tmp_pat
         story.told[-1][2].time -= SECOND // 5
         report(story, f"{host} recovered", 18)
     assert_spans(story, tmp_path, 2, 2)
+
+
+def test_a_blurred_report_did_not_come_before_an_earlier_state_of_its_server(tmp_path: Path) -> None:
+    story = split()
+    for host in ("n1", "n5"):
+        report(story, f"{host} LOOKING", 21, 2)
+        report(story, f"{host} stopped", 100, 99)
+    assert_spans(story, tmp_path, 9, 9)
+
+
+def test_an_end_that_is_dated_too_early_excuses_nobody(tmp_path: Path) -> None:
+    story = split()
+    story.drop("fault", 20)
+    report(story, "n6 LOOKING", 50, 1)
+    story.ops[-1].time = SECOND
+    assert_spans(story, tmp_path, 39, 39)
