@@ -21,6 +21,7 @@ from harness.export.perfetto import perfetto
 from harness.export.shiviz import shiviz
 from harness.replay.messages import Message
 from harness.results import files
+from harness.runs.unreadable import LEVELS_MAX, nests
 from harness.watch.terminal import OutputLost
 
 FORMATS = ("edn", "perfetto", "shiviz")
@@ -85,7 +86,9 @@ def _perfetto(run: Path) -> Iterator[str]:
 def _ops(history: History) -> Iterator[Op]:
     """The ops, one at least: a file without any was not written by a run."""
     op = None
-    for op in history:
+    for line, op in enumerate(history, 1):
+        if nests(op.value) or nests(op.more):
+            raise HistoryError(history.path, line, f"it nests more than {LEVELS_MAX} levels")
         yield op
     if op is None:
         raise HistoryError(history.path, None, "there is no op in it")

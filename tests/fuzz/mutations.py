@@ -92,6 +92,9 @@ class Raw:
     def __init__(self, text: str) -> None:
         self.text = text
 
+    def __repr__(self) -> str:
+        return self.text
+
 
 def value(rng: Random) -> Any:
     """A hostile value of any type."""

@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from harness import UsageError
+from harness.cli.export import export
 from harness.cli.simulate import simulate_command
 from harness.replay.messages import exchange
 from harness.replay.run import replay_run
@@ -56,3 +57,13 @@ def test_a_sid_that_is_not_a_number_is_refused(run: Path) -> None:
     history.write_text(history.read_text().replace('"sid":1', '"sid":[1]', 1))
     with pytest.raises(UsageError, match=r"history\.jsonl:1: the sid of n1 is not a number"):
         exchange(run)
+
+
+@pytest.mark.parametrize("to", ["edn", "perfetto", "shiviz"])
+def test_an_export_refuses_a_value_that_nests_hundreds_of_levels(run: Path, to: str) -> None:
+    history = run / "history.jsonl"
+    deep = 600 * '{"a":' + "1" + 600 * "}"
+    history.write_text(history.read_text().replace('"seed":', f'"odd":{deep},"seed":', 1))
+    error = CliRunner().invoke(export, [str(run), "--to", to], standalone_mode=False).exception
+    assert isinstance(error, UsageError)
+    assert "history.jsonl:1: it nests more than" in str(error)
