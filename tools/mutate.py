@@ -80,7 +80,7 @@ SUBJECTS = {
          *(f"checker.promises.{name}" for name in PROMISES)],
         [*tests("checker", "command", "durability", "effects", "figures", "fitness", "histories", "history",
                 "innocent_and_guilty", "names", "proof", "quorums", "verdict", "groups", "starvation",
-                "unreadable", "votes_and_disks", "forged", "decoding", "clock_errors"), f"{AGREES}[0]",
+                "unreadable", "votes_and_disks", "forged", "decoding", "clock_errors", "details"), f"{AGREES}[0]",
          f"{REFEREE}::test_the_checkers_and_the_referee_agree_where_they_once_did_not",
          f"{REFEREE}::test_a_throne_that_empties_long_after_it_was_judged_full_is_missed"],
         [*tests("checker", "against_naive"), *(f"{AGREES}[{part}]" for part in range(1, 6)),

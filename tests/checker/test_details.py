@@ -1,0 +1,108 @@
+"""What could be changed in the checkers unnoticed, until the sample of mutants with seed 2028 (docs/mutation.md)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from checker import groups, vacuity
+from checker.history import HistoryError, Op, Ordered, read
+from checker.promises.base import Result, unreported
+from checker.promises.durability import FAILED, Values
+from checker.spells import Spells
+from checker.verdict import check
+from tests.checker.story import Story, good
+from tests.checker.test_clock_errors import SECOND, assert_spans, report, split
+from tests.checker.test_proof import violations
+
+
+def test_a_value_that_was_acknowledged_without_an_invoke_must_not_be_lost(tmp_path: Path) -> None:
+    story = good()
+    story.tell(1, "ok", "create", 6, at=3.5, server="n1")
+    assert story.check(tmp_path).broken == ["durability"]
+
+
+def test_a_read_of_everything_names_the_failed_values_in_it() -> None:
+    values = Values()
+    values.page(5)[5] = FAILED
+    assert values.commit([(0, 9)]) == ([5], [5])
+
+
+def test_a_value_that_only_a_read_of_everything_committed_is_proven_by_that_read(tmp_path: Path) -> None:
+    story = good()
+    story.create(6, at=3.5, type="info")
+    proof = story.tell(3, "ok", "read-all", [[1, 6]], at=4.5, server="n1")
+    lost, *_ = violations(story, "durability", tmp_path)
+    assert proof.index in lost.ops
+
+
+def test_a_majority_without_a_leader_is_described_with_the_fault_on_whom_it_follows(tmp_path: Path) -> None:
+    story = Story(3)
+    story.elect("n3", epoch=1, at=0.5)
+    story.fault("f1", "pause", [{"paused": ["n3"]}], begin=1, hosts=["n3"])
+    story.state("n2", at=2)
+    story.end(at=9)
+    (found,) = violations(story, "convergence", tmp_path)
+    assert found.message.endswith("n1 is FOLLOWING n3 in epoch 1; n2 is LOOKING; n3 is under pause f1")
+
+
+def test_a_leader_behind_its_quorum_is_named_with_its_system_and_those_ahead(tmp_path: Path) -> None:
+    story = Story(3)
+    for host, about in story.ops[0].value["ensemble"].items():
+        about["system"] = "Theirs" if host == "n3" else "Ours"
+    story.lead("n3", 1, 1, epoch_acks={"1": [0, 7], "2": [0, 7], "3": [0, 0]})
+    (found,) = violations(story, "leader-history", tmp_path)
+    assert found.servers == ["n1", "n2", "n3"]
+    assert found.message.startswith("n3 (Theirs) leads")
+
+
+def test_connections_that_stayed_silent_after_a_fault_are_noted(tmp_path: Path) -> None:
+    story = good()
+    over = next(op for op in story.ops if (op.f, op.type) == ("partition", "ok") and op.value["step"] == "stop")
+    over.value["evidence"] = {"n1": {"silent_ms": {"10.42.0.3:3888": 1500}}}
+    assert "up to 1.5 s away on port 3888" in story.check(tmp_path).notes[0]
+
+
+def test_votes_are_counted_when_they_are_given(tmp_path: Path) -> None:
+    story = Story(3)
+    for at, to in enumerate(("nobody", 2, 2), 1):
+        story.state("n1", at=at, granted={"epoch": 1, "to": to})
+    assert story.check(tmp_path).to_dict()["results"]["votes"]["stats"] == {"votes": 1}
+
+
+def test_groups_that_report_nothing_count_only_if_none_reports_anything() -> None:
+    silent = unreported("votes", "no votes")
+    assert groups.merged("votes", {"a": Result("votes", True), "b": silent}) == Result("votes", True)
+    assert groups.merged("votes", {"b": silent}) == Result("votes", "unknown", [], 0, ["no votes (group b)"], {}, False)
+
+
+def test_a_cut_history_may_state_a_lease_of_zero_and_must_state_a_run(tmp_path: Path) -> None:
+    story = Story(3, lease_s=0)
+    story.phase("storm", at=50)
+    assert vacuity.knowledge_ends(read(story.write(tmp_path / "h.jsonl"))) == 40 * SECOND
+    story.ops[0].value = 7
+    with pytest.raises(HistoryError, match="the value of 'run'"):
+        check(story.write(tmp_path / "h.jsonl"))
+
+
+def test_starvation_may_have_begun_before_a_state_that_is_sorted_ahead_of_it(tmp_path: Path) -> None:
+    story = split()
+    for host in ("n1", "n5"):
+        report(story, f"{host} LOOKING", 21)
+        report(story, f"{host} starved", 22, 4)
+    assert_spans(story, tmp_path, 8, 8)
+
+
+def test_a_state_is_possibly_current_at_the_instant_of_its_end() -> None:
+    spells = Spells(["n1"])
+    spells.feed(Op(1, 10, "n1", "info", "state"), 10, "n1", (1, 1), leads=True)
+    spells.feed(Op(2, 20, "n1", "info", "state"), 20, "n1", None, leads=False)
+    assert spells.may_have_converged(["n1"], 20, 30) == [(20, 1, 20, 2)]
+
+
+def test_a_full_window_passes_ops_on_though_nobody_asks_for_them() -> None:
+    order = Ordered(ops_max=2)
+    for index, time in enumerate((10, 20, 30, 5)):
+        order.push(Op(index, time, "n1", "info", "state"))
+    assert list(order.late) == [3]
