@@ -126,18 +126,13 @@ def wrong_numbers(table: msgspec.Struct, at: str = "") -> list[str]:
 def _out_of_range(value: Any, hint: Any) -> Iterator[str]:
     if get_origin(hint) is Annotated:
         ranges = [part for part in get_args(hint)[1:] if isinstance(part, msgspec.Meta)]
-        yield from (f"{_range(meta)}, not {_number(value)}" for meta in ranges if not _within(value, meta))
+        yield from (f"{_range(meta)}, not {value:g}" for meta in ranges if not _within(value, meta))
     elif isinstance(value, tuple) and get_origin(hint) is tuple:
         for part in value:
             yield from _out_of_range(part, get_args(hint)[0])
     elif isinstance(value, dict) and get_origin(hint) is dict:
         for part in value.values():
             yield from _out_of_range(part, get_args(hint)[1])
-
-
-def _number(value: float) -> str:
-    """TOML has whole numbers that no float holds."""
-    return "a number of over 300 digits" if isinstance(value, int) and abs(value) > 10**300 else f"{value:g}"
 
 
 def _within(value: float, meta: msgspec.Meta) -> bool:

@@ -146,10 +146,19 @@ def _value(key: str, value: Any, hint: Any) -> Any:
         if length is None:
             raise ValueError(f"needs seconds, or a length of time as in {durations.EXAMPLES}, not {value!r}")
         return length
+    if _is_huge(value):
+        raise ValueError("a number of over 100 digits is out of range")
     try:
         return msgspec.convert(value, hint)
     except msgspec.ValidationError:
         raise ValueError(f"needs {_needed(without_none(hint))}, not {_given(value)}") from None
+
+
+def _is_huge(value: Any) -> bool:
+    """Whether it holds a whole number so large that arithmetic with floats may fail before its range is checked."""
+    if isinstance(value, dict | list):
+        return any(map(_is_huge, value.values() if isinstance(value, dict) else value))
+    return isinstance(value, int) and abs(value) >= 10**100
 
 
 def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list[str], at: str) -> dict[str, Any]:

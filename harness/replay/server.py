@@ -135,6 +135,8 @@ class _Entries(Iterator[Entry]):
     def _entries(self, note: Callable[[str], None]) -> Iterator[Entry]:
         files.open_file(self._path).close()  # what reads a journal would wait for a pipe
         for line, entry in enumerate(journal.read(str(self._path), note), 1):
+            if entry.now.bit_length() > 63:
+                raise JournalError(f"{self._path}:{line}: its time is beyond that of any clock")
             if isinstance(entry, Start):
                 try:  # text that is multiplied to nanoseconds takes gigabytes
                     msgspec.convert(asdict(entry.config), Config)

@@ -52,6 +52,11 @@ def test_a_walk_ends_with_the_line_whose_input_makes_no_sense(run: Path) -> None
     assert f"journal.jsonl:{number}: " in str(error)
 
 
+def test_a_time_that_no_clock_shows_ends_a_journal(run: Path) -> None:
+    rewrite(run / "n1" / "journal.jsonl", 2, lambda body: body | {"now": 10**400})
+    assert any("journal.jsonl:2: its time is beyond" in note for note in exchange(run).notes)
+
+
 def test_a_sid_that_is_not_a_number_is_refused(run: Path) -> None:
     history = run / "history.jsonl"
     history.write_text(history.read_text().replace('"sid":1', '"sid":[1]', 1))
