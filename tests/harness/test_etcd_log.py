@@ -94,3 +94,18 @@ def test_a_line_that_was_cut_is_unreadable(text: str) -> None:
 
 def test_a_message_that_quotes_another_says_nothing() -> None:
     assert not read(line(f'apply request took too long: "{N2} became leader at term 9"'))
+
+
+def test_a_follower_whose_leader_wins_the_next_term_goes_on_following() -> None:
+    """etcd names the leader only when it changes.  A real run was accused of 14 s without a common leader."""
+    log = EtcdLog()
+    messages = (
+        "raft.node: c3 elected leader a1 at term 21",
+        "c3 became follower at term 26",
+        "c3 became follower at term 27",
+        "raft.node: c3 lost leader a1 at term 27",
+        "c3 became follower at term 28",
+    )
+    lines = [f'{{"ts": "2026-12-25T02:10:27.800Z", "msg": "{message}"}}' for message in messages]
+    found = [(one.role, one.leader, one.epoch) for text in lines for one in log.read(text) if isinstance(one, Said)]
+    assert found == [("FOLLOWING", "a1", 21), ("FOLLOWING", None, 26), ("FOLLOWING", None, 27), ("LOOKING", None, None)]

@@ -17,6 +17,8 @@ What is not said:
 *   **A term is on disk only of a leader.**  etcd logs the term of a follower or a candidate before it stores it, so
     after a kill its log may go back a term, lawfully (etcd issue 10000).  A leader has stored its own vote before it
     could ask for others.  So `accepted_epoch` comes from leaders alone.
+*   **That the leader is the same in a new term.**  etcd logs a leader only when it changes.  So a follower that
+    `became follower` goes on following, unless a later line says that it lost its leader.
 *   **Whether a leader has committed anything in its term.**  `serving` is unknown.
 
 etcd's own status (`/v3/maintenance/status`) is never asked: it reads leader and term one after the other, and now and
@@ -90,7 +92,8 @@ class EtcdLog:
             self._said = None
             yield ProcessStarted(self._at, {"version": logged.version} if logged.version else {})
             return
-        if (said := _statement(logged.msg)) is not None and said != self._said:
+        follows = self._said is not None and self._said[0] == "FOLLOWING"
+        if (said := _statement(logged.msg, follows)) is not None and said != self._said:
             self._said = said
             role, leader, term = said
             leads = role == "LEADING"
@@ -103,9 +106,11 @@ class EtcdLog:
             yield Complaint(self._at, signature, line[:LINE_MAX])
 
 
-def _statement(message: str) -> tuple[Role, str | None, int | None] | None:
+def _statement(message: str, follows: bool) -> tuple[Role, str | None, int | None] | None:
     """Role, leader and term that a message tells of; None where it tells of something else."""
     if became := _BECAME.match(message):
+        if follows and became["what"] == "follower":
+            return "FOLLOWING", None, int(became["term"])
         return ("LEADING", became["server"], int(became["term"])) if became["what"] == "leader" else _LOOKING
     if heard := _HEARD.match(message):
         role: Role = "LEADING" if heard["leader"] == heard["server"] else "FOLLOWING"
