@@ -54,7 +54,7 @@ def _output(command: str, directory: str) -> str:
     ):  # fmt: skip
         try:
             output, errors = shell.communicate(timeout=DEADLINE_S)
-        except BaseException:
+        except BaseException:  # Ctrl-C, too: in its own session the shell does not receive it
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(shell.pid, signal.SIGKILL)
             raise
