@@ -38,10 +38,13 @@ from checker.effects import Effects
 from checker.history import Op
 from checker.servers import FOR_EVER
 from checker.starvation import Starvation
-from checker.vocabulary import End, FaultOp, Healed, Phase, Recovered, Started, Starved, Stopped
+from checker.vocabulary import End, FaultOp, GroupOp, Healed, Phase, Recovered, Started, Starved, Stopped
 
 STOPS_MAX = 100
 """Maximum number of stops that are kept of those that no fault explains."""
+
+HEALS_MAX = 1000
+"""Maximum number of `healed` reports that are kept.  A host sends at most one a lease."""
 
 
 class InForce:
@@ -135,6 +138,8 @@ class Conditions:
         """Host and op of the first stops that no fault explains."""
         self._starved_op: dict[str, int] = {}
         """The greatest index of each host's `starved` so far.  These have no `host_time` that keeps them in order."""
+        self._heals: list[Op] = []
+        """The `healed` reports that may have happened after the last `invoke`."""
         self._faults: dict[str, InForce] = {}
         self._faults_now: list[dict[str, Any]] | None = None
 
@@ -149,7 +154,7 @@ class Conditions:
             self.starvation.phase(value.phase)
         elif type(value) is End:
             self.ended = op.time
-        else:
+        elif type(value) is not GroupOp:
             self._report(op, str(op.process), value)
             return True
         return False
@@ -167,6 +172,8 @@ class Conditions:
             fault = self._faults[name] = InForce(op.f, value.hosts)
         if fault.step(op.type, value):
             del self._faults[name]
+        if self._heals and op.type == "invoke":
+            self._heal_again(op, name, fault)
         self._faults_now = None
         self._add_up()
         if possible == self.possible and sure == self.sure:
@@ -177,6 +184,13 @@ class Conditions:
             self.paused_at.update(dict.fromkeys(self.effects.hosts_down(paused), op.time))
         self._conclude()
         return True
+
+    def _heal_again(self, invoke: Op, name: str, fault: InForce) -> None:
+        """Repeats the heals that may have come after this `invoke`, though they are sorted ahead of it."""
+        self._heals = [heal for heal in self._heals if heal.latest >= invoke.time]
+        for heal in self._heals:
+            if heal.index > invoke.index and (heal.value.faults is None or name in heal.value.faults):
+                fault.undone(self.effects.about(str(heal.process)))
 
     def _report(self, op: Op, host: str, value: Any) -> None:
         down = self.effects.down[host]
@@ -193,6 +207,7 @@ class Conditions:
             if not explained and len(self.stopped_by_themselves) < STOPS_MAX:
                 self.stopped_by_themselves.append((host, op.index))
         elif type(value) is Healed:
+            self._heals = [*self._heals[1 - HEALS_MAX :], op]
             for name, fault in self._faults.items():
                 if value.faults is None or name in value.faults:
                     fault.undone(self.effects.about(host))

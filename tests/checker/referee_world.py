@@ -409,6 +409,15 @@ def after(op: Value, fault: Fault) -> Fault:
     return Fault(possible, sure)
 
 
+def healed_again(op: Value, fault: Fault, heals: list[Value]) -> Fault:
+    for heal in heals:
+        named = said(heal).get("faults")
+        may_follow = op["type"] == "invoke" and heal["index"] > op["index"] and latest(heal) >= op["time"]
+        if may_follow and (named is None or op["value"]["fault"] in named):
+            fault = fault.healed(heal["process"])
+    return fault
+
+
 def is_stopped(op: Value) -> bool:
     return bool(op["process"] == "nemesis" and op["type"] == "ok" and op["value"]["step"] == "stop")
 
@@ -417,14 +426,15 @@ Situations = dict[Any, Situation]
 """By all that they are made of: many worlds of a history have the same."""
 
 
-def next_world(last: World, op: Value, situations: Situations) -> World:
+def next_world(last: World, op: Value, heals: list[Value], situations: Situations) -> World:
+    """`heals` are the `healed` reports that are sorted ahead of the op."""
     if op["process"] == "nemesis" and op["value"]["step"] == "arm":
         return last
     faults, runs, states, starved = last.faults, dict(last.runs), dict(last.states), last.starved
     host, f, value, phase = op["process"], op["f"], said(op), last.phase
     if host == "nemesis":
         name = value["fault"]
-        faults = Faults({**faults, name: after(op, faults.get(name, Fault()))})
+        faults = Faults({**faults, name: healed_again(op, after(op, faults.get(name, Fault())), heals)})
     elif f == "phase":
         phase = {"core": "majority", "all": "everyone"}.get(value["phase"], value["phase"])
     elif f == "healed":
@@ -463,12 +473,14 @@ def worlds(sorted_ops: list[Value], ensemble: Ensemble) -> list[World]:
     nobody = Situation(ensemble, NOTHING, NOTHING, dict.fromkeys(ensemble.sids), frozenset(), frozenset())
     world = World(None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), nobody)
     situations: Situations = {}
+    heals: list[Value] = []
     found = []
     for n, op in enumerate(sorted_ops):
         outdated = op["f"] == "recovered" and any(
             (other["process"], other["f"]) == (op["process"], "starved") and other["index"] > op["index"]
             for other in sorted_ops[:n]
         )
-        world = world if outdated else next_world(world, op, situations)
+        world = world if outdated else next_world(world, op, heals, situations)
+        heals += [op] if op["f"] == "healed" and op["process"] != "nemesis" else []
         found.append(world)
     return found

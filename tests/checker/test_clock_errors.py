@@ -92,6 +92,22 @@ def assert_spans(story: Story, folder: Path, window_s: float, leader_s: float) -
         assert (found["convergence"] == "invalid", found["stepping-down"] == "invalid") == (broken, broken)
 
 
+@pytest.mark.parametrize(
+    ("arrives_at", "error_s", "faults", "accused"),
+    [(12, 1, ["f1"], False), (12, 1, None, False), (12, 1, ["f0"], True), (12, 1 - NANOSECOND_S, None, True),
+     (8.5, 1, None, True)],
+)  # fmt: skip
+def test_a_heal_that_is_sorted_before_its_fault_may_still_have_ended_it(
+    arrives_at: float, error_s: float, faults: list[str] | None, accused: bool, tmp_path: Path
+) -> None:
+    story = split()
+    nemesis(story, "start", 9, cut("n1 n2 n3", "n4 n5"), fault="f1", type="invoke")
+    healed = story.tell("n1", "info", "healed", {"faults": faults}, at=arrives_at, time_error=round(error_s * SECOND))
+    healed.time = 8 * SECOND
+    story.ops[0].value["bounds"] = {"convergence_s": 5}
+    assert ("convergence" in story.check(tmp_path).broken) is accused
+
+
 @pytest.mark.parametrize(("step", "window_s"), [("start", 8), ("stop", 8), ("arm", 9)])
 def test_no_span_begins_before_a_fault_that_is_sorted_before_it(step: str, window_s: int, tmp_path: Path) -> None:
     story = split(other="n5")

@@ -21,7 +21,6 @@ import argparse
 import collections
 import contextlib
 import io
-import os
 import re
 import resource
 import shutil
@@ -200,7 +199,6 @@ def main() -> int:
     parser.add_argument("--only", default=",".join(name for name in TARGETS if name != "ssh_config" or isolated()))
     parser.add_argument("--keep", type=Path, help="keep the box of the first case of each kind of problem here")
     options = parser.parse_args()
-    os.nice(10)
     sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     seen: collections.Counter[str] = collections.Counter()
     count: collections.Counter[tuple[str, Any]] = collections.Counter()

@@ -12,7 +12,11 @@ from pathlib import Path
 from typing import Any, NoReturn
 from unittest.mock import patch
 
+from tests.checker.random_histories import random_history
 from tests.fuzz.box import HERE, NODE_S, STARTED, Corpus, isolated
+
+RANDOM_HISTORIES = 40
+"""Number of the referee's histories in the corpus.  They have kinds of op that the others lack."""
 
 
 @contextlib.contextmanager
@@ -45,6 +49,9 @@ def prepared(folder: Path) -> Iterator[Corpus]:
         os.dup2(file.fileno(), 2)
     # What is said here is said there; what we say ourselves goes to standard output.
     histories = sorted((HERE / "histories").glob("*.jsonl"))
+    for seed in range(RANDOM_HISTORIES):
+        histories.append(folder / f"random-{seed}.jsonl")
+        random_history(seed).write(histories[-1])
     try:
         with _stopping(), serving(folder / "served") as server:
             yield Corpus(
