@@ -32,6 +32,7 @@ import tempfile
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
 from types import CodeType, FrameType, FunctionType
@@ -61,8 +62,9 @@ def tests(folder: str, *names: str) -> list[str]:
 
 REFEREE = "tests/checker/test_referee.py"
 AGREES = f"{REFEREE}::test_the_checkers_judge_random_histories_as_the_referee_does"
-PROMISES = ("base", "convergence", "durability", "epochs", "evidence", "leader_history", "leadership",
-            "partial_connectivity", "stepping_down", "stored", "unique_leader", "votes")  # fmt: skip
+CHECKERS = [
+    ".".join(path.relative_to(ROOT).with_suffix("").parts) for path in sorted(ROOT.glob("checker/**/[a-z]*.py"))
+]
 SUBJECTS = {
     "core": Subject(
         [*(f"node.protocol.{name}" for name in PROTOCOL),
@@ -73,14 +75,11 @@ SUBJECTS = {
         [],
     ),
     "checker": Subject(
-        [*(f"checker.{name}" for name in ("availability", "effects", "names", "quorums", "routing", "servers",
-                                          "vacuity", "verdict", "vocabulary", "conversion", "conditions", "decoding",
-                                          "electorate", "groups", "judging", "spells")),
-         *(f"checker.history.{name}" for name in ("op", "ordering", "reader", "writer")),
-         *(f"checker.promises.{name}" for name in PROMISES)],
+        CHECKERS,
         [*tests("checker", "command", "durability", "effects", "figures", "fitness", "histories", "history",
                 "innocent_and_guilty", "names", "proof", "quorums", "verdict", "groups", "starvation",
-                "unreadable", "votes_and_disks", "forged", "decoding", "clock_errors", "details"), f"{AGREES}[0]",
+                "unreadable", "votes_and_disks", "forged", "decoding", "clock_errors", "details", "counted"),
+         *tests("harness", "history_readers"), f"{AGREES}[0]",
          f"{REFEREE}::test_the_checkers_and_the_referee_agree_where_they_once_did_not",
          f"{REFEREE}::test_a_throne_that_empties_long_after_it_was_judged_full_is_missed"],
         [*tests("checker", "against_naive"), *(f"{AGREES}[{part}]" for part in range(1, 6)),
@@ -88,7 +87,7 @@ SUBJECTS = {
     ),
 }  # fmt: skip
 LIMIT_S = 60
-"""Maximum time of one mutant, beyond thrice what its tests took unchanged."""
+"""Maximum processor time of one mutant, beyond thrice what its tests took unchanged."""
 TEXT_CALLS = {"log", "report", "refuse", "close", "stop_leading", "stop_following", "LeaderMisbehaved", "WireError",
               "ValueProblem", "EffectProblem", "HistoryError"}  # fmt: skip
 """Calls whose arguments are for people."""
@@ -302,7 +301,8 @@ def changed(definition: ast.FunctionDef, index: int, choice: int) -> tuple[int, 
 class Runner:
     """A pytest plugin whose loop runs the tests once, and then each mutant."""
 
-    def __init__(self, modules: list[str], sample: list[Mutant], out: Path | None) -> None:
+    def __init__(self, modules: list[str], sample: list[Mutant], out: Path | None, jobs: int) -> None:
+        self.jobs = jobs
         self.modules = modules
         self.sample = sample
         self.out = out
@@ -318,8 +318,8 @@ class Runner:
                 self.executed[line].append(item)
         print(f"{len(session.items)} tests, {sum(self.took.values()):.0f} s", flush=True)
         self.control(session.items)
-        for number, each in enumerate(self.sample, 1):
-            result = self.try_out(each)
+        results = ThreadPoolExecutor(self.jobs).map(self.try_out, self.sample)
+        for number, (each, result) in enumerate(zip(self.sample, results, strict=True), 1):
             self.results.append((each, result))
             if result != "noticed":
                 print(f"{number}: {result}: {where(each)}", flush=True)
@@ -342,12 +342,12 @@ class Runner:
             return local if frame.f_code.co_filename in self.files else None
 
         sys.settrace(entered)
-        began = time.monotonic()
+        began = time.process_time()
         try:
             passed = runs(item)
         finally:
             sys.settrace(None)
-        self.took[item] = time.monotonic() - began
+        self.took[item] = time.process_time() - began
         if not passed:
             raise pytest.UsageError(f"{item.nodeid} fails without any change")
         return lines
@@ -376,20 +376,15 @@ class Runner:
         pid = os.fork()
         if pid == 0:
             resource.setrlimit(resource.RLIMIT_AS, (2 << 30, 2 << 30))
+            limit_s = round(LIMIT_S + 3 * sum(self.took[item] for item in items))
+            resource.setrlimit(resource.RLIMIT_CPU, (limit_s, limit_s))  # a busy machine must not notice a mutant
+            signal.alarm(20 * limit_s)
             target = function_of(mutant.module, mutant.function)
             assert target is not None
             target.__code__ = mutant.code
             survived = all(runs(item) for item in sorted(items, key=lambda item: self.took[item]))
             os._exit(0 if survived else 1)
-        end = time.monotonic() + LIMIT_S + 3 * sum(self.took[item] for item in items)
-        while time.monotonic() < end:
-            done, status = os.waitpid(pid, os.WNOHANG)
-            if done:
-                return "noticed" if os.waitstatus_to_exitcode(status) != 0 else "survived"
-            time.sleep(0.005)
-        os.kill(pid, signal.SIGKILL)
-        os.waitpid(pid, 0)
-        return "noticed"
+        return "noticed" if os.waitpid(pid, 0)[1] else "survived"
 
 
 def runs(item: pytest.Item) -> bool:
@@ -410,6 +405,7 @@ def main() -> int:
     )
     parser.add_argument("--of", choices=SUBJECTS, default="core", help="What to change. Default: the core.")
     parser.add_argument("--slow", action="store_true", help="Run the slower tests too.")
+    parser.add_argument("--jobs", type=int, default=1, help="Number of mutants that run at once. Default: 1.")
     options = parser.parse_args()
     sys.path.insert(0, str(ROOT))
     subject = SUBJECTS[options.of]
@@ -423,7 +419,7 @@ def main() -> int:
     sample = list(islice(drawable, options.sample))
     print(f"{len(sample)} of {len(possible)} possible mutants", flush=True)
     os.chdir(ROOT)
-    runner = Runner(subject.modules, sample, options.out)
+    runner = Runner(subject.modules, sample, options.out, options.jobs)
     arguments = ["-q", "-o", "addopts=", "-o", "tmp_path_retention_policy=failed", "-p", "no:timeout",
                  "-p", "no:cacheprovider", "-p", "no:randomly"]  # fmt: skip
     arguments += [*subject.tests, *(subject.more_tests if options.slow else [])]
