@@ -3,7 +3,8 @@
 The model.  A connection's first four bytes decide.  A four-letter word is answered as text (`four_letter_words.py`),
 and the connection is closed.  Otherwise they are the length of a frame, and the connection is a session: ConnectRequest
 and its response, then requests, answered in their order: create (persistent nodes), exists, getData, getChildren,
-getChildren2, sync, ping, closeSession.  Everything else is answered with the error "unimplemented".
+getChildren2, sync, ping, closeSession.  Credentials (auth) are accepted and ignored, since no ACL is enforced.
+Everything else is answered with the error "unimplemented".
 
 1.  While the server is not serving, sessions are refused, and those that exist are closed, as ZooKeeper does.  Requests
     in flight have an unknown outcome.
@@ -380,7 +381,7 @@ class ClientConnection(asyncio.Protocol):
 
     def _read(self, request: _Request) -> Tuple[int, bytes]:
         """Error code and response record of a request that needs nobody else."""
-        if request.type == packets.PING_OP:
+        if request.type in (packets.PING_OP, packets.AUTH):
             return packets.OK, b""
         if request.type not in (packets.EXISTS, packets.GET_DATA, packets.GET_CHILDREN, packets.GET_CHILDREN2):
             return packets.UNIMPLEMENTED, b""

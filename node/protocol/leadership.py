@@ -10,7 +10,7 @@ The model.  A server that won an election is a *prospective* leader: another one
     tries for it needs one that has promised already, and each server promises an epoch once.
 4.  An accepted epoch counts up to `MAX_EPOCH_JUMP` above ours.  No ensemble tries more epochs in vain and then elects
     us; a greater one is refused, and nobody steps down for it.  ZooKeeper believes any number, and one packet can lead
-    it to an epoch in which no server can follow.
+    it to an epoch in which no server can follow.  A smaller jump does cause an election (`is_shut_out`).
 5.  A voter counts once, whatever connections it has, and only members of the quorum count.
 6.  Each wait for a quorum ends after initLimit.  Then, or when the quorum cannot come about any more, we give up.
 

@@ -9,7 +9,9 @@ from collections.abc import Iterator
 import pytest
 
 from harness.workloads.zookeeper import ZooKeeperClient
+from node.wire import jute, packets
 from tests.ensembles import Servers
+from tests.node.test_hostile_load import answers, create, request, session
 
 SETTINGS = "minSessionTimeout=16000\nmaxSessionTimeout=90000\nmaxClientCnxns=3\n"
 
@@ -32,6 +34,14 @@ def test_the_session_timeout_is_the_one_asked_for_within_the_configured_bounds(
 ) -> None:
     with ZooKeeperClient.connect(one.connect("n1"), 30.0, session_timeout_ms=asked_ms) as client:
         assert client.session_timeout_ms == given_ms
+
+
+def test_a_client_that_sends_credentials_can_go_on(one: Servers) -> None:
+    """The request is kazoo's `add_auth`.  kazoo gives up for good (AUTH_FAILED) if the answer has any error."""
+    credentials = bytes(4) + jute.buffer(b"digest") + jute.buffer(b"user:secret")
+    with session(one, "n1") as connection:
+        connection.sendall(request(-4, 100, credentials) + create(1, "/after-auth"))
+        assert list(answers(connection, 2)) == [(-4, packets.OK), (1, packets.OK)]
 
 
 def test_conf_prints_what_is_configured(one: Servers) -> None:

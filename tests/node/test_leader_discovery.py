@@ -371,7 +371,7 @@ def test_the_last_epoch_is_the_last_one_of_the_learner_and_of_the_leader() -> No
     assert spent.server.role == LOOKING
 
 
-def test_a_jump_of_epochs_is_refused_and_deposes_nobody() -> None:
+def test_a_jump_of_epochs_beyond_the_limit_is_refused_and_deposes_nobody() -> None:
     """One packet in a member's name must not use up the epochs, nor cost a leader its throne."""
     probe = elected()
     assert probe.hung_up(probe.learner(1, MAX_EPOCH_JUMP + 1))
@@ -384,3 +384,13 @@ def test_a_jump_of_epochs_is_refused_and_deposes_nobody() -> None:
         assert leader.hung_up(leader.learner(1, accepted))
         assert leader.server.serving
         assert leader.server.accepted_epoch == epoch
+
+
+def test_a_member_ahead_by_the_largest_jump_causes_an_election() -> None:
+    """A real member could never follow otherwise, and a forged packet looks the same (docs/deviations.md)."""
+    leader = serving()[0]
+    accepted = leader.server.accepted_epoch + MAX_EPOCH_JUMP
+    leader.learner(99, accepted)
+    assert leader.server.serving, "a server outside the configuration deposes nobody"
+    leader.learner(1, accepted)
+    assert (leader.server.role, leader.server.highest_accepted) == (LOOKING, accepted)
