@@ -7,12 +7,15 @@ timers need (`node/agent/turns.py`), and nobody who reads slowly may cost a foll
 from __future__ import annotations
 
 import contextlib
+import os
 import re
+import select
 import socket
 import struct
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
@@ -44,10 +47,25 @@ PATIENT = msgspec.structs.replace(SETTINGS, sync_limit=40)
 SESSION_MS = 120_000
 """No session ends because this machine is busy."""
 CONNECT = struct.pack(">iqiqi16s", 0, 0, SESSION_MS, 0, 16, bytes(16))
+ANSWER_S = 1.0
+"""Maximum CPU time that a server may spend on other work before it answers."""
+COUNT_SYNCS = """
+import os
+def counted(sync):
+    def call(fd):
+        with open("syncs", "a") as file:
+            file.write(".")
+        sync(fd)
+    return call
+os.fsync, os.fdatasync = counted(os.fsync), counted(os.fdatasync)
+"""
+"""Runs in each server before its own code.  The file `syncs` in its folder grows by one byte for each sync."""
 
 
 @pytest.fixture
-def three(tmp_path: Path) -> Iterator[Servers]:
+def three(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Servers]:
+    (tmp_path / "sitecustomize.py").write_text(COUNT_SYNCS)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     with Servers(tmp_path, THREE, PATIENT) as servers:
         for directory in servers.directories.values():
             with (directory / "zoo.cfg").open("a") as file:
@@ -75,10 +93,10 @@ def session(servers: Servers, host: str) -> socket.socket:
     return connection
 
 
-def answers(connection: socket.socket, count: int) -> Iterator[tuple[int, int]]:
-    """xid and error of so many answers, after that of the connection itself."""
+def answers(connection: socket.socket, count: int, *, first: bool = True) -> Iterator[tuple[int, int]]:
+    """xid and error of `count` answers.  The `first` call on a connection also reads the connect response."""
     file = connection.makefile("rb")
-    for _ in range(count + 1):
+    for _ in range(count + first):
         head = file.read(4)
         assert len(head) == 4, "the server has closed the connection"
         answer = file.read(struct.unpack(">i", head)[0])
@@ -87,17 +105,35 @@ def answers(connection: socket.socket, count: int) -> Iterator[tuple[int, int]]:
             yield xid, error
 
 
+def cpu_s(pid: int) -> float:
+    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
+def cpu_until_answer_s(pid: int, connection: socket.socket, question: bytes) -> float:
+    """Sends the question, and returns the CPU time that the server uses until its answer begins.
+
+    A reading counts only if the answer is still missing after it.  So a busy machine adds nothing, whether it delays
+    the server or this thread.
+    """
+    connection.sendall(question)
+    end = time.monotonic() + DEADLINE_S
+    began = unanswered = reading = cpu_s(pid)
+    while not select.select([connection], [], [], 0.01)[0]:
+        assert time.monotonic() < end, "the server does not answer"
+        unanswered, reading = reading, cpu_s(pid)
+    return unanswered - began
+
+
 class Watched:
-    """Asks a server `ruok` all the time; the longest that an answer took, in s."""
+    """Asks servers `ruok` all the time, and keeps the most CPU time that one of them used before it answered."""
 
     def __init__(self, servers: Servers, *hosts: str) -> None:
         self.servers, self.hosts = servers, hosts
         self.longest_s = 0.0
-        self.oversleep_s = 0.0
-        """How late this thread itself was woken: what the machine does to everybody."""
         self.elections = {host: self._looking(host) for host in servers.hosts}
         self._over = threading.Event()
-        self._thread = threading.Thread(target=self._ask)
+        self._pool = ThreadPoolExecutor(1)
 
     def _looking(self, host: str) -> int:
         return sum(event["value"].get("role") == "LOOKING" for event in self.servers.events(host))
@@ -105,24 +141,24 @@ class Watched:
     def _ask(self) -> None:
         while not self._over.is_set():
             for host in self.hosts:
-                began = time.monotonic()
-                answered = self.servers.ask(host, "ruok") == "imok"
-                self.longest_s = max(self.longest_s, time.monotonic() - began if answered else DEADLINE_S)
-            began = time.monotonic()
+                address = (self.servers.places[host].address, self.servers.client_port)
+                with socket.create_connection(address, DEADLINE_S) as connection:
+                    took_s = cpu_until_answer_s(self.servers.pid(host), connection, b"ruok")
+                    assert connection.recv(4) == b"imok"
+                self.longest_s = max(self.longest_s, took_s)
             self._over.wait(0.02)
-            self.oversleep_s = max(self.oversleep_s, time.monotonic() - began - 0.02)
 
     def __enter__(self) -> Watched:
-        self._thread.start()
+        self._asking = self._pool.submit(self._ask)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._over.set()
-        self._thread.join(DEADLINE_S)
+        self._pool.shutdown()
 
     def nothing_happened(self) -> None:
-        bound_s = 3.0 + 20 * self.oversleep_s  # a second on a quiet machine; a server that was deaf was so for 19 s
-        assert self.longest_s < bound_s, f"ruok was answered after {self.longest_s:.2f} s, not {bound_s:.2f}"
+        self._asking.result()
+        assert self.longest_s < ANSWER_S, f"ruok was answered after {self.longest_s:.2f} s of CPU time"
         for host, before in self.elections.items():
             assert self._looking(host) == before, f"{host} was in an election:\n{self.servers.log(host)[-2000:]}"
 
@@ -162,12 +198,11 @@ def test_a_burst_of_reads_of_a_wide_node_delays_nobody(three: Servers) -> None:
         )
     watched.nothing_happened()
     with session(three, leader) as greedy, session(three, leader) as modest, Watched(three, leader) as watched:
+        assert list(answers(modest, 0)) == []
         greedy.sendall(b"".join(request(xid, packets.GET_CHILDREN2, exists) for xid in range(400)))
         time.sleep(0.05)  # the greedy one is served first
-        began = time.monotonic()
-        modest.sendall(request(0, packets.EXISTS, exists))
-        assert list(answers(modest, 1)) == [(0, 0)]
-        assert time.monotonic() - began < 1.0 + 10 * watched.oversleep_s
+        assert cpu_until_answer_s(three.pid(leader), modest, request(0, packets.EXISTS, exists)) < ANSWER_S
+        assert list(answers(modest, 1, first=False)) == [(0, 0)]
         next_is_ordered(greedy, 400)
     watched.nothing_happened()
 
@@ -219,6 +254,7 @@ def test_a_burst_of_forwarded_requests_delays_nobody_and_shares_its_syncs(three:
         observer.send(*(QuorumPacket(REQUEST, -1, data) for data in requests))
         three.wait_for("all creates", lambda: f"znode_count\t{len(requests) + 1}\n" in three.ask(leader, "mntr"))
     watched.nothing_happened()
+    assert 0 < (three.directories[leader] / "syncs").stat().st_size < len(requests) / 3
     behind = 0
     three.kill(leader)
     for entry, effects in repeat(read(str(three.directories[leader] / "journal.jsonl"))):
