@@ -24,6 +24,14 @@ from node.zoo_cfg import load
 
 HERE = Path(__file__).parent
 CASES = {path.stem: path.read_bytes() for path in sorted((HERE / "zoo").glob("*.cfg"))}
+REPORTED = {
+    path.stem: path.read_bytes()
+    .replace(b"/var/lib/zk", b"@DATA@")
+    .replace(b"/etc/zk/zoo.cfg.dynamic", b"@HERE@/reported/zoo-dynamic-version.dynamic")
+    for path in sorted((HERE / "zoo" / "reported").glob("*.cfg"))
+}
+"""Files rebuilt from public bug reports, which our server once got wrong.  Only their paths are replaced."""
+REPORTED_INVALID = ("zoo-autopurge", "zoo-dynamic-version", "zoo-minmax", "zoo-peertype", "zoo-placeholder")
 MUTATIONS = 200
 SEED = 20261201
 
@@ -213,7 +221,7 @@ def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[str, tuple[Path, d
     """Every file, and what ZooKeeper says of it."""
     folder = tmp_path_factory.mktemp("zoo")
     rng = random.Random(SEED)
-    files = {**CASES, **{f"mutation-{number}": mutate(rng) for number in range(MUTATIONS)}}
+    files = {**CASES, **REPORTED, **{f"mutation-{number}": mutate(rng) for number in range(MUTATIONS)}}
     paths = [write(folder / name, data) for name, data in files.items()]
     return {name: (path, answer) for name, path, answer in zip(files, paths, ask_zookeeper(folder, paths), strict=True)}
 
@@ -221,6 +229,19 @@ def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[str, tuple[Path, d
 @pytest.mark.parametrize("name", CASES)
 def test_zookeeper_and_ours_agree_on_a_file(answers: dict[str, tuple[Path, dict[str, str]]], name: str) -> None:
     assert disagreement(*answers[name]) == ""
+
+
+@pytest.mark.parametrize("name", REPORTED)
+def test_a_file_from_a_bug_report_is_read_exactly_as_zookeeper_reads_it(
+    answers: dict[str, tuple[Path, dict[str, str]]], name: str
+) -> None:
+    path, answer = answers[name]
+    if name in REPORTED_INVALID:
+        assert "refused" in answer
+        with pytest.raises(ConfigError):
+            load(str(path))
+    else:
+        assert ours(load(str(path))) == theirs(answer)
 
 
 def test_zookeeper_and_ours_agree_on_mutations_of_valid_files(answers: dict[str, tuple[Path, dict[str, str]]]) -> None:
