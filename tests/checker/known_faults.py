@@ -1,0 +1,153 @@
+"""The known faults of the checkers of commit e326dce, each with a history that shows it.
+
+    python -m tests.checker.known_faults
+
+takes those checkers from git, and prints their answer beside the right one.  The exit code is 1 if a fault does not
+show.  CI may lack the commit, so it only holds today's checkers and the referee to the right answers.
+
+The referee does not judge malformed histories.  For those, the right answer is a refusal (docs/history.md).
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from tests.checker.referee import judge
+from tests.checker.referee_case import INVALID, UNKNOWN, VALID
+from tests.checker.story import SETTINGS, good
+
+COMMIT = "e326dce"
+HERE = Path(__file__).parent
+
+
+class Misjudged(NamedTuple):
+    """A history, the promise that was misjudged, its right verdict, and all promises that the history breaks."""
+
+    name: str
+    promise: str
+    right: str
+    broken: tuple[str, ...] = ()
+
+    @property
+    def path(self) -> Path:
+        return HERE / "misjudged" / f"mini-{self.name}.jsonl"
+
+
+MISJUDGED = {
+    "A1": Misjudged("bad-clock", "stepping-down", INVALID, ("convergence", "stepping-down")),
+    "A2": Misjudged("second-epoch", "evidence", INVALID, ("evidence",)),
+    "B1": Misjudged("kill-info", "convergence", UNKNOWN),
+    "B2": Misjudged("other-op", "stepping-down", VALID),
+    "B3": Misjudged("unlucky-order", "convergence", UNKNOWN),
+    "B4": Misjudged("ended-early", "stepping-down", UNKNOWN),
+    "B5": Misjudged("cut-evidence", "evidence", UNKNOWN),
+    "B6": Misjudged("unlisted", "stepping-down", VALID),
+    "B7": Misjudged("elected", "leader-history", VALID),
+    "B10": Misjudged("out-of-order", "epochs", UNKNOWN),
+}
+"""A: a violation was missed.  B: a server was accused falsely."""
+
+
+class Malformed(NamedTuple):
+    """A change to a good history, and what its refusal has to name."""
+
+    named: str
+    run: dict[str, Any] | None = None
+    """Fields of the op `run`."""
+    op: dict[str, Any] | None = None
+    """Fields of one more op.  By default, n1 reports that it is LOOKING."""
+    after_end: bool = False
+
+    def write(self, path: Path) -> Path:
+        ops = [json.loads(line) for line in good().write(path).read_text().splitlines()]
+        ops = [op for op in ops if op["f"] != "phase"]  # the old checkers had other names for the acts
+        ops[0]["value"] |= self.run or {}
+        if self.op is not None:
+            looking = {**ops[-1], "process": "n1", "f": "state", "value": {"role": "LOOKING"}}
+            ops.insert(len(ops) if self.after_end else -1, looking | self.op)
+        path.write_text("".join(json.dumps(op | {"index": index}) + "\n" for index, op in enumerate(ops)))
+        return path
+
+
+def _votes(*votes: object) -> dict[str, Any]:
+    return {"value": {"role": "LEADING", "epoch": 3, "established": True, "evidence": {"votes": votes}}}
+
+
+def _weights(*weights: int) -> dict[str, Any]:
+    return {"quorum": {"kind": "hierarchical", "groups": {"a": [1, 2, 3]}, "weights": dict(enumerate(weights, 1))}}
+
+
+_CREATE = {"process": 3, "type": "invoke", "f": "create", "server": "n1"}
+_KILL = {"process": "nemesis", "type": "invoke", "f": "kill"}
+_HOSTS = {host: {"sid": sid} for sid, host in enumerate(("n1", "n2", "n3", "controller"), 1)}
+MALFORMED = {
+    "nemesis op without fault": Malformed("`fault`", op=_KILL | {"value": {"step": "start"}}),
+    "vote of --1": Malformed("evidence.votes", op=_votes("--1")),
+    "vote of true": Malformed("evidence.votes", op=_votes(True)),
+    "time of -2^70": Malformed("$.time", op={"time": -(1 << 70)}),
+    "bound of 1e300": Malformed("convergence_s", {"bounds": {"convergence_s": 1e300}}),
+    "negative bound": Malformed("convergence_s", {"bounds": {"convergence_s": -1}}),
+    "negative interval": Malformed("interval_ms", {"settings": SETTINGS | {"max_notification_interval_ms": -1}}),
+    "negative error": Malformed("time_error", op={"time_error": -1}),
+    "negative weight": Malformed("weight", _weights(-1, 2, 2)),
+    "negative epoch": Malformed("$.epoch", op={"value": {"role": "FOLLOWING", "epoch": -1}}),
+    "all weights 0": Malformed("weight", _weights(0, 0, 0)),
+    "unknown promise": Malformed("unjudged", {"unjudged": ["typo"]}),
+    "host called controller": Malformed("controller", {"ensemble": _HOSTS}),
+    "unknown server": Malformed('"server"', op=_CREATE | {"value": 9, "server": "n9"}),
+    "op after end": Malformed('after "end"', op={}, after_end=True),
+    "value created twice": Malformed("'create' of 1", op=_CREATE | {"value": 1}),
+}
+
+_OLD_CHECK = """
+import sys
+from checker.best_history import BestHistory  # only the old checkers have it
+from checker.history import HistoryError
+from checker.verdict import check
+try:
+    found = {result.name: result.valid for result in check(sys.argv[1]).results}
+except Exception as error:
+    print("refused" if isinstance(error, HistoryError) else "traceback")
+else:
+    found["leader-history"] = found[BestHistory.name]
+    print({True: "valid", False: "invalid"}.get(found[sys.argv[2]], "unknown") if sys.argv[2] else "accepted")
+"""
+
+
+def old_answer(folder: Path, history: Path, promise: str = "") -> str:
+    """The verdict of the checkers in this folder on a promise.  Without a promise: whether they accept the history."""
+    command = [sys.executable, "-c", _OLD_CHECK, str(history), promise]
+    return subprocess.check_output(command, cwd=folder, text=True, timeout=120).strip()
+
+
+def main() -> int:
+    archive = subprocess.run(
+        ["git", "archive", COMMIT, "checker"], cwd=HERE.parents[1], capture_output=True, check=False
+    )
+    if archive.returncode:
+        print(f"This checkout lacks commit {COMMIT}. Use a full clone.", file=sys.stderr)
+        return 254
+    shown = 0
+    with tempfile.TemporaryDirectory(prefix="old-checkers-") as name:
+        folder = Path(name)
+        subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
+        for row, case in MISJUDGED.items():
+            old, referee = old_answer(folder, case.path, case.promise), judge(case.path)[case.promise]
+            shown += referee == case.right and (old == INVALID) != (referee == INVALID)
+            print(f"{row:4}{case.name:15}{case.promise:16}{COMMIT}: {old:11}referee: {referee}")
+        for row, change in MALFORMED.items():
+            old = old_answer(folder, change.write(folder / "history.jsonl"))
+            shown += old != "refused"
+            print(f"{row:35}{COMMIT}: {old:11}right: refused")
+    known = len(MISJUDGED) + len(MALFORMED)
+    print(f"{shown} of {known} known faults show.")
+    return 0 if shown == known else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
