@@ -8,6 +8,7 @@ answer is an object with what was found, or `error`: one sentence.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shlex
@@ -160,7 +161,8 @@ def listens(pid: int) -> list[int]:
     for member in family(pid):
         try:
             for name in os.listdir(f"/proc/{member}/fd"):
-                sockets.add(os.readlink(f"/proc/{member}/fd/{name}"))
+                with contextlib.suppress(OSError):  # closed meanwhile; the others still count
+                    sockets.add(os.readlink(f"/proc/{member}/fd/{name}"))
         except OSError:
             continue
     ports = set()

@@ -203,8 +203,8 @@ class AttachedServer(ServerProcess):
         """Whether there is a process of the server."""
         self.reap()
         if self.who is None:
-            _, said = yield from _output(self.definition["find"], COMMAND_S)
-            who = linux.identity(int(said)) if said.isdigit() and int(said) > 1 else None
+            _, said = yield from _output(self.definition["find"], COMMAND_S, with_errors=False)
+            who = linux.identity(int(said)) if said.isdecimal() and int(said) > 1 else None
             if self.who is None and who is not None and linux.program(who.pid) == self.definition["program"]:
                 self.who = who
                 self.starts += 1
@@ -246,12 +246,15 @@ def give_back(state: Dict[str, Any]) -> None:
             return
 
 
-def _output(command: List[str], deadline_s: float) -> Generator[float, None, Tuple[int, str]]:
+def _output(
+    command: List[str], deadline_s: float, *, with_errors: bool = True
+) -> Generator[float, None, Tuple[int, str]]:
     """The exit status of a command, and the beginning of what it printed."""
     with tempfile.TemporaryFile() as output:
+        errors = subprocess.STDOUT if with_errors else subprocess.DEVNULL
         try:
             process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+                command, stdin=subprocess.DEVNULL, stdout=output, stderr=errors, start_new_session=True
             )
         except OSError as error:
             return 127, "%s cannot be run: %s" % (command[0], error.strerror)

@@ -180,3 +180,10 @@ def test_a_process_does_not_listen_at_the_ports_of_others() -> None:
         finally:
             sleeps.kill()
             sleeps.wait()
+
+
+def test_a_connection_that_closes_during_the_search_hides_no_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    listdir = os.listdir
+    monkeypatch.setattr(os, "listdir", lambda path: ["999999999", *listdir(path)])
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        assert listener.getsockname()[1] in running_on_host.listens(os.getpid())

@@ -64,6 +64,17 @@ def test_a_leader_says_its_epoch_and_who_does_not_answer_says_nothing() -> None:
     }
 
 
+def test_a_role_may_be_in_capitals_as_for_zookeeper() -> None:
+    """An observer that counted as a voter would change every quorum that the checkers ask for."""
+    assert configured(ensemble(a=server("a", "7", config=ZOO_CFG.replace("observer", "OBSERVER")))).observers == ["a"]
+
+
+def test_numbers_and_groups_are_read_as_zookeeper_reads_them() -> None:
+    config = ZOO_CFG + "tickTime=+500\ngroup.1=1:2:\nweight.1=3\nweight.9=1\n"
+    found = configured(ensemble(a=server("a", "7", config=config)))
+    assert (found.settings.tick_ms, found.groups, found.weights) == (500, [["b", "c"]], {"b": 3})
+
+
 def test_members_may_stand_in_the_dynamic_file() -> None:
     static = "dataDir=/data\nclientPort=2182\ndynamicConfigFile=/etc/zoo.dynamic\n"
     assert configured(ensemble(b=server("b", "1", config=static))).sids["b"] == 1
@@ -83,6 +94,10 @@ def test_members_may_stand_in_the_dynamic_file() -> None:
         ),
         ({"a": server("a", "7", config=ZOO_CFG + "server.3=nonsense\n")}, "server.3=nonsense is not understood"),
         ({"a": server("a", "7", config=ZOO_CFG + "server.3=zk3:2888:3888\n")}, "the ensemble has server 3 (zk3), too"),
+        ({"a": server("a", "7", config=ZOO_CFG + "server.x=zk3:2888:3888\n")}, "server.x=zk3:2888:3888 is not"),
+        ({"a": server("a", "7", config=ZOO_CFG + "group.1=1:2:9\n")}, "group.1 names '9', which is not a server"),
+        ({"a": server("a", "7", config=ZOO_CFG + "group.1=1:2\nweight.1=x\n")}, "weight.1=x is not a number"),
+        ({"b": server("b", "1" * 5000)}, "which is not a server id"),
     ],
 )
 def test_servers_that_are_no_whole_ensemble_are_refused(changed: dict[str, RunningServer], said: str) -> None:

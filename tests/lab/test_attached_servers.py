@@ -111,6 +111,11 @@ def test_another_program_under_the_number_in_a_pid_file_is_not_the_server(host: 
     assert "theirs does not run" in host.refused("n1", "attach", server=definition(host, 1, program="/usr/bin/other"))
 
 
+def test_a_warning_of_the_container_engine_does_not_hide_the_server(host: Ensemble, server: int) -> None:
+    find = ["sh", "-c", "echo Emulate Docker CLI using podman. >&2; cat /run/theirs.pid"]
+    assert host.ask("n1", "attach", server=definition(host, server, find=find)) == {"pid": server}
+
+
 def test_the_end_of_a_run_leaves_the_server_and_takes_the_faults(host: Ensemble, server: int) -> None:
     host.ask("n1", "pause", fault="f1")
     host.ask("n1", "stop")

@@ -14,7 +14,7 @@ from harness.systems.base import HostTime, Said
 from harness.systems.running import ConfiguredServers, RunningServer
 from harness.systems.zookeeper.release import ReleaseSettings
 from node import properties
-from node.properties import ConfigError
+from node.properties import LONG, ConfigError
 
 _SERVER = re.compile(
     r"(?P<address>\[[^]]+\]|[^:;|]+):(?P<quorum>\d+):(?P<election>\d+)(?::(?P<role>\w+))?(?:;(?:.*:)?(?P<client>\d+))?"
@@ -33,7 +33,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
     configs = {host: _config(server) for host, server in servers.items()}
     sids = {host: _sid(servers[host], config) for host, config in configs.items()}
     first, config = next(iter(configs.items()))
-    members = {int(key[7:]): _member(first, key, value) for key, value in config.items() if key.startswith("server.")}
+    members = dict(_member(first, key, value) for key, value in config.items() if key.startswith("server."))
     hosts = {sid: host for host, sid in sids.items()}
     for host, sid in sids.items():
         if hosts[sid] != host:
@@ -65,15 +65,14 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
                 where=HERE,
                 remedy="Name what runs the ZooKeeper server.",
             )
-    groups = [
-        [hosts[int(sid)] for sid in value.split(":")] for key, value in config.items() if key.startswith("group.")
-    ]
-    weights = {hosts[int(key[7:])]: int(value) for key, value in config.items() if key.startswith("weight.")}
+    groups = [_group(first, key, value, hosts) for key, value in config.items() if key.startswith("group.")]
+    weighted = {_natural(key[7:]): key for key in config if key.startswith("weight.")}
+    weights = {host: _number(first, config, weighted[sid], 1) for host, sid in sids.items() if sid in weighted}
     return ConfiguredServers(
         settings,
         sids,
         {hosts[sid]: member["address"].strip("[]") for sid, member in members.items()},
-        [hosts[sid] for sid, member in members.items() if member["role"] == "observer"],
+        [hosts[sid] for sid, member in members.items() if member["role"].lower() == "observer"],
         groups,
         weights if groups else {},
         {host: said for host, sid in sids.items() if (said := _said(servers[host], sid, settings.client_port))},
@@ -108,23 +107,38 @@ def _read(server: RunningServer, path: str) -> Config:
 def _sid(server: RunningServer, config: Config) -> int:
     path = f"{config.get('dataDir', '')}/myid"
     text = server.read(path).decode("utf-8", "replace").strip()
-    if not text.isdecimal():
+    if (sid := _natural(text)) is None:
         raise UsageError(f"{server.host}: {path} holds {text[:20]!r}, which is not a server id", where=HERE)
-    return int(text)
+    return sid
 
 
-def _member(host: str, key: str, value: str) -> dict[str, str]:
-    found = _SERVER.fullmatch(value)
-    if found is None or not key[7:].isdecimal():
+def _member(host: str, key: str, value: str) -> tuple[int, dict[str, str]]:
+    sid, found = _natural(key[7:]), _SERVER.fullmatch(value)
+    if sid is None or found is None:
         raise UsageError(f"{host}: {key}={value[:80]} is not understood", where=HERE)
-    return found.groupdict(default="")
+    return sid, found.groupdict(default="")
+
+
+def _group(host: str, key: str, value: str, hosts: Mapping[int, str]) -> list[str]:
+    found = []
+    for text in properties.split(value, ":"):
+        if (sid := _natural(text)) is None or sid not in hosts:
+            raise UsageError(f"{host}: {key} names {text[:20]!r}, which is not a server of the ensemble", where=HERE)
+        found.append(hosts[sid])
+    return found
+
+
+def _natural(text: str) -> int | None:
+    """The number as Java reads it; None if the text is not a number, or a negative one."""
+    number = properties.number(text, LONG)
+    return None if number is None or number < 0 else number
 
 
 def _number(host: str, config: Config, key: str, default: int) -> int:
-    text = config.get(key, "")
-    if text and not text.isdecimal():
+    text = config.get(key) or str(default)
+    if (number := _natural(text)) is None:
         raise UsageError(f"{host}: {key}={text[:20]} is not a number", where=HERE)
-    return int(text or default)
+    return number
 
 
 def _said(server: RunningServer, sid: int, port: int) -> Said | None:
