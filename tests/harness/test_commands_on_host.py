@@ -185,3 +185,13 @@ def test_clients_write_and_read_with_commands(python: str) -> None:
             client.write(5)
         assert not client.usable
         client.close()
+
+
+def test_a_question_that_cannot_be_started_has_no_answer_and_is_asked_again(python: str) -> None:
+    """If the questions ended in silence, the server would be judged by its last answer for the rest of the run."""
+    with running(python, "sleep 1000", ask="printf leader") as server:
+        server.wait(lambda: '"answer": "leader"' in server.log)
+        (server.folder / "data").rename(server.folder / "away")
+        server.wait(lambda: '"answer": null' in server.log)
+        (server.folder / "away").rename(server.folder / "data")
+        server.wait(lambda: '"answer": "leader"' in server.log.rpartition('"answer": null')[2])

@@ -98,7 +98,10 @@ class Commands:
     def output(self, command: str, deadline_s: float, bytes_max: int = OUTPUT_MAX) -> tuple[int, str | None]:
         """The exit code of a short command, and what it printed; None where that is not all."""
         words = ["timeout", "-s", "KILL", f"{max(0.1, deadline_s):.3f}", "sh", "-c", command]
-        process = self.begin(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
+        try:
+            process = self.begin(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
+        except OSError:  # out of processes or memory, say: the thread that asks has to go on
+            return 127, None
         assert process.stdout is not None
         until = time.monotonic() + deadline_s + 1
         parts, size, whole = [], 0, False

@@ -144,7 +144,9 @@ class DescribedLog:
             yield from self._say(unknown, WHEN_READ)
         elif at_s - self._silent_since_s > SILENT_S:
             self._silent_since_s = at_s
-            why = "the command did not end in time, or printed too much" if text is None else "no pattern matches"
+            why = "no pattern matches"
+            if text is None:
+                why = "the command did not end in time, or printed too much, or could not start"
             yield Unreadable((text or "")[:LINE_MAX], f"for {SILENT_S:g} s no answer said what the server is: {why}")
 
     def _complaints(self, line: str) -> Iterator[Complaint]:
