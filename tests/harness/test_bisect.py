@@ -212,3 +212,13 @@ def test_an_install_command_that_fails_is_reported_in_one_sentence(
     )
     [line] = capsys.readouterr().err.splitlines()
     assert says in line
+
+
+def test_no_change_claims_nothing_about_releases_that_were_not_tried() -> None:
+    held = [ReleaseRun("held", "", "")]
+    releases = [TriedRelease("1", held), TriedRelease("2"), TriedRelease("3", held)]
+    found = Bisection(
+        onethrone="", began="", source="", system="", promise="votes", hosts="", asked=1, releases=releases
+    )
+    assert found.next() is None
+    assert found.answer().sentence == "No change: votes holds in every release that was tried and judged"

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from checker.history import Op
+from harness import UsageError
 from harness.cli.failover import EXAMPLE, _asked
 from harness.cli.onethrone import main
 from harness.plan.hosts import HostsPlan
@@ -241,6 +242,12 @@ def test_the_level_is_shared_by_all_comparisons() -> None:
 def test_a_measurement_that_begins_can_be_compared_already() -> None:
     before = measured(row([1.0]))
     assert Baseline(before, "b").compare(msgspec.structs.replace(before, rows=[row([])])).samples == []
+
+
+def test_a_baseline_that_measured_nothing_is_refused() -> None:
+    """No sample would be compared, so nothing could ever be worse."""
+    with pytest.raises(UsageError, match="no measured round of onethrone with kill"):
+        Baseline(measured(row([])), "b").compare(measured(row([9e9] * 10)))
 
 
 def test_the_exit_code_follows_from_the_comparison() -> None:

@@ -124,9 +124,9 @@ class Bisection(msgspec.Struct, kw_only=True):
 
     def _unchanged(self, states: Sequence[State]) -> str:
         if "bad" in states:
-            return f"No change: {self.promise} breaks in every release that could be judged"
+            return f"No change: {self.promise} breaks in every release that was tried and judged"
         if "good" in states:
-            return f"No change: {self.promise} holds in every release that could be judged"
+            return f"No change: {self.promise} holds in every release that was tried and judged"
         return "No release could be judged"
 
     def _sure(self, good: TriedRelease) -> float:

@@ -49,6 +49,12 @@ class Baseline(NamedTuple):
             raise UsageError(f"it has no {system}; it has: {', '.join(self.found.systems)}", where="--baseline")
         if same[0].servers != servers:
             raise UsageError(f"its {same[0].system} has {same[0].servers} servers, not {servers}", where="--baseline")
+        if not sample(same[0].rounds, "failures"):
+            raise UsageError(
+                f"it has no measured round of {same[0].system} with {fault}",
+                where="--baseline",
+                remedy="Finish that measurement with --resume, or measure it again.",
+            )
         return same[0]
 
     def compare(self, now: Failover) -> ComparedWith:
