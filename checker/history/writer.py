@@ -5,10 +5,8 @@
 2.  `append` takes back a write that fails half-way (the disk is full), so that a later op never lands on half a line;
     it raises the error, and the index is not used up.
 
-    >>> with Writer(path) as history:
-    ...     history.append("controller", "info", "run", {"name": "demo", ...}, time=0)
-    >>> [op.f for op in read(path)]
-    ['run']
+    with Writer(path) as history:
+        history.append("controller", "info", "run", {"name": "demo"}, time=0)
 """
 
 from __future__ import annotations

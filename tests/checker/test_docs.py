@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import doctest
+import importlib
+import pkgutil
 import re
 from pathlib import Path
 
 import msgspec
 import pytest
 
+import checker
 from checker import conversion, vocabulary
 from checker.effects import ON_HOSTS, ON_LINKS
 from checker.history import Op
@@ -60,6 +64,11 @@ def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Stru
     fields = [f.name for f in msgspec.structs.fields(struct) if not f.encode_name.startswith("*")]  # of the code alone
     missing = [name for name in fields if not documented(name)]
     assert missing == []
+
+
+@pytest.mark.parametrize("name", [found.name for found in pkgutil.walk_packages(checker.__path__, "checker.")])
+def test_the_examples_in_docstrings_are_true(name: str) -> None:
+    assert doctest.testmod(importlib.import_module(name), optionflags=doctest.NORMALIZE_WHITESPACE).failed == 0
 
 
 def documented(name: str) -> bool:

@@ -4,6 +4,7 @@
 
     histories   what simulated runs write to history.jsonl, byte for byte, in one item for each writer
     verdicts    what results.json says of those runs and of `tests/histories`, in one item for each promise
+    odd_verdicts  the same of the referee's random histories, in one item for 25 of them
     schedules   the faults that seeds draw
     knobs       the knobs of seeds, and the schedules that follow from them
     folders     the other files in the folder of a simulated run, the servers' journals among them
@@ -47,6 +48,7 @@ from harness.simulator.run import drawn_for, simulate
 from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from nemesis.storm import draw as draw_schedule
 from node.bugs import names as bug_names
+from tests.checker.random_histories import random_history
 
 TESTS = Path(__file__).parents[1]
 CASES = TESTS / "bugs"
@@ -166,6 +168,20 @@ def verdicts() -> Digests:
     return digests | {"order of the promises": digest_of_value(order)}
 
 
+def odd_verdicts() -> Digests:
+    """Whole verdicts on the referee's histories.  The referee says nothing of messages, proofs and most figures."""
+    digests: Digests = {}
+    with tempfile.TemporaryDirectory(prefix="onethrone-pinned-") as made:
+        path = Path(made) / "history.jsonl"
+        for first in range(0, 1500, 25):
+            found = []
+            for seed in range(first, first + 25):
+                random_history(seed).write(path)
+                found.append(check(path).to_dict())
+            digests[f"seeds {first:04} to {first + 24:04}"] = digest_of_value(found, path.parent)
+    return digests
+
+
 def schedules() -> Digests:
     digests: Digests = {}
     for duration_s in DURATIONS_S:
@@ -252,7 +268,7 @@ def reports() -> Digests:
 
 
 SECTIONS: dict[str, Callable[[], Digests]] = {
-    section.__name__: section for section in (histories, verdicts, schedules, knobs, folders, reports)
+    section.__name__: section for section in (histories, verdicts, odd_verdicts, schedules, knobs, folders, reports)
 }
 
 # ---- the tests -------------------------------------------------------------------------------------------------------
