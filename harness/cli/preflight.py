@@ -97,5 +97,4 @@ def preflight(
     finally:
         made.end()
     click.echo(msgspec.json.encode(found).decode() if as_json else f"{flights.table(found)}\n\n{outcome.folder.report}")
-    failed = outcome.failure and found.valid is not False
-    return exits.HARNESS_FAILED if failed else exits.of(found.valid)
+    return exits.of(found.valid, failed=bool(outcome.failure))

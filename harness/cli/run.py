@@ -175,9 +175,7 @@ def run(
         click.echo(json.dumps(outcome.to_json()))
     else:
         click.echo(outcome.summary)
-    # A promise that was seen broken stays broken; any other verdict on half a run is not what was asked for.
-    failed = outcome.failure and outcome.valid is not False
-    return exits.HARNESS_FAILED if failed else exits.of(outcome.valid)
+    return outcome.exit_code
 
 
 def _reached(plan: plans.Plan, ssh_config: Path | None, ssh: SshTransport | None) -> plans.Plan:

@@ -18,6 +18,8 @@ JUDGED = (VALID, INVALID, UNKNOWN)
 HELP = "Exit codes: 0 valid, 1 invalid, 2 unknown, 254 wrong usage or input, 255 the harness itself failed."
 
 
-def of(valid: Valid) -> int:
-    """The exit code of a verdict."""
+def of(valid: Valid, *, failed: bool = False) -> int:
+    """The exit code of a verdict.  `failed`: the harness did not finish, which only a broken promise outweighs."""
+    if failed and valid is not False:
+        return HARNESS_FAILED
     return {True: VALID, False: INVALID, "unknown": UNKNOWN}[valid]

@@ -15,7 +15,8 @@ The rules:
 1.  Whatever happens, hosts are left as they were found, and what was recorded is judged: a run that was interrupted or
     failed half-way ends with a verdict on what there is (`unknown` at best), and a harness that failed says so.
 2.  Each wait has a bound: `start_s`, the schedule's own length, `collect_s`.
-3.  The verdict is made from the history file alone, by the very code of `onethrone check`.
+3.  The verdict is made from the history file alone, by the very code of `onethrone check`.  Rule 1 has the last
+    word where the failure came after the history was closed.
 4.  Servers without a common leader break `convergence`, unless their hosts kept them from electing one, at the start or
     when the servers are stopped: then the history says so (`hindered`, in its op `end`), and no promise about time is
     judged.
@@ -48,8 +49,8 @@ from harness.hosts.cluster import Cluster, cluster
 from harness.plan.file import save
 from harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from harness.report import write_report
+from harness.results import exits, verdict_file
 from harness.results import folder as folders
-from harness.results import verdict_file
 from harness.results.folder import RunFolder
 from harness.results.recorder import Recorder
 from harness.results.rerun import rerun_command
@@ -74,7 +75,7 @@ MAKE_ROOM = "Make room there, or keep results elsewhere with --results."
 
 @dataclass(frozen=True)
 class RunOutcome:
-    """How a run ended."""
+    """How a run ended: one object, which the exit code, the terminal and the files of the run show."""
 
     verdict: Verdict
     folder: RunFolder
@@ -86,6 +87,10 @@ class RunOutcome:
     @property
     def valid(self) -> Valid:
         return self.verdict.valid
+
+    @property
+    def exit_code(self) -> int:
+        return exits.of(self.valid, failed=bool(self.failure))
 
     @property
     def summary(self) -> str:
@@ -157,6 +162,9 @@ def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupt
     """Check the history of a run's folder, and write results.json and the report."""
     progress.say("checking the history")
     verdict = check(folder.history)
+    if failure and verdict.valid is True:
+        why = f"the history broke no promise, but the run did not finish: {_first_line(failure).rstrip('.')}"
+        verdict = msgspec.structs.replace(verdict, valid="unknown", summary=f"Unknown: {why}.", reasons=[why])
     try:
         verdict_file.write(verdict, folder.verdict)
         write_report(folder.path, verdict, folder.report, rerun_command(folder.path))
