@@ -93,6 +93,8 @@ class Flown(msgspec.Struct):
     found: int = 0
     harness: int = 0
     """Of its runs, those that failed in the harness; they are not among `runs`."""
+    failing: int = 0
+    """Of those, the ones since it was last found."""
     since: int = 0
     """Runs of the world since it was last found."""
 
@@ -210,6 +212,7 @@ class Tally:
             flown.harness += runs.harness
             flown.runs += runs.runs - runs.cut - runs.harness
             flown.found += runs.invalid
+            flown.failing = 0 if runs.invalid else flown.failing + runs.harness
             flown.since = 0 if runs.invalid else flown.since
             return
         flown.since += runs.runs

@@ -6,7 +6,8 @@ Invalid beats unknown beats valid.
     run whose servers themselves reported errors.
 *   *Unknown*: nothing was run; a run is unknown, or the harness failed at it; a place or a setting that the plan names
     gave no run; the canary was not found in a world that the plan uses, so that the harness is blind there; a setting
-    that plants a bug, or expects a violation, showed none; or the campaign ended before its time.
+    that plants a bug, or expects a violation, showed none; the harness failed at the canary since it was last found;
+    or the campaign ended before its time.
 *   *Valid*: none of these.
 
 A setting may say `expect = "violation"`: its runs are there to be found out (a planted bug, a release with a known
@@ -17,6 +18,7 @@ Runs that the campaign itself cut short count against nobody, unless they broke 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from checker.names import rank
@@ -122,12 +124,7 @@ def _doubts(plan: CampaignPlan, tally: Tally, expected: frozenset[str], blind: t
     if total.unknown:
         harness = f", {total.harness} of them because the harness failed" if total.harness else ""
         doubts.append(f"{number(total.unknown, 'run is', 'runs are')} unknown{harness}")
-    for world in blind:
-        where = "on hosts" if world == HOSTS else "in the simulator"
-        runs = tally.canary.get(world, Flown()).runs
-        doubts.append(
-            f"the harness is blind {where}: the canary {plan.canary.bug} was not found in {number(runs, 'run')}"
-        )
+    doubts += _of_canary(plan, tally, blind)
     for setting in plan.settings:
         of_it = [counted for key, counted in tally.by.items() if key[1] == setting.name]
         runs = sum(counted.runs - counted.cut for counted in of_it)
@@ -143,6 +140,16 @@ def _doubts(plan: CampaignPlan, tally: Tally, expected: frozenset[str], blind: t
     if tally.over not in (None, "", DONE):
         doubts.append(f"it ended before its time: {tally.over}")
     return doubts
+
+
+def _of_canary(plan: CampaignPlan, tally: Tally, blind: tuple[str, ...]) -> Iterator[str]:
+    for world, where in ((HOSTS, "on hosts"), (SIMULATOR, "in the simulator")):
+        flown = tally.canary.get(world, Flown())
+        if world in blind:
+            runs = number(flown.runs, "run")
+            yield f"the harness is blind {where}: the canary {plan.canary.bug} was not found in {runs}"
+        elif flown.failing:  # a canary that is due is tried again and again, so no other run shows that hosts died
+            yield f"the harness failed {where} in {number(flown.failing, 'run')} of the canary since it was last found"
 
 
 def _sentence(

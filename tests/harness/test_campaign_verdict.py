@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree as ET
@@ -10,17 +11,18 @@ import msgspec
 import pytest
 
 from checker.reported_errors import ReportedError
-from harness.campaign import figures
-from harness.campaign.journal import CampaignJournal, Job
+from harness.campaign import places
+from harness.campaign.controller import Controller
+from harness.campaign.journal import Job
 from harness.campaign.outcome import CountedOutcome, Failure
 from harness.campaign.outcome import save as save_outcome
-from harness.campaign.plan import VIOLATION, CampaignPlan, InSimulator, OnHosts, Setting
-from harness.campaign.report import build, summary
+from harness.campaign.plan import VIOLATION, CampaignPlan, InSimulator, OnHosts, Setting, load
 from harness.campaign.report import write as write_report
 from harness.campaign.signature import Signature
 from harness.campaign.tally import DONE, Tally, add_up
 from harness.campaign.verdict import CampaignVerdict, decide
 from harness.plan.schema import EnsemblePlan
+from tests.harness.outputs import VALID, command, pages_say
 from tests.harness.test_campaign_parts import run_of
 
 Entries = list[tuple[str, dict[str, Any]]]
@@ -46,6 +48,7 @@ def over(why: str = DONE) -> Entries:
 
 
 CANARY = counted(run_of(1, canary=True, bug="half-quorum"), invalid=1)
+CANARY_FAILED = counted(run_of(10, canary=True, bug="half-quorum"), unknown=1, harness=1)
 PASSED = counted(run_of(2), valid=1)
 CUT = counted(run_of(3), cut=1)
 FAILED_IN_THE_HARNESS = counted(run_of(4), unknown=1, harness=1)
@@ -150,56 +153,105 @@ ENDINGS: dict[str, tuple[list[Entries], Any]] = {
         [counted(run_of(1, canary=True, bug="half-quorum"), valid=1), PASSED, over()],
         "unknown",
     ),
+    "the hosts died when the canary was due": ([CANARY, PASSED, CANARY_FAILED, over()], "unknown"),
+    "the canary was found at its second try": ([CANARY_FAILED, CANARY, PASSED, over()], True),
     "interrupted": ([CANARY, PASSED, over("interrupted")], "unknown"),
     "cut": ([CANARY, PASSED, CUT, over()], True),
 }
 
 
-def every_output_says(valid: Any, entries: list[Entries], tmp_path: Path, plan: CampaignPlan = ON_HOSTS) -> str:
-    """The verdict's sentence, which every output of a campaign with these entries has."""
-    (tmp_path / "campaign.toml").write_text(plan.to_toml(), encoding="utf-8")
-    books = CampaignJournal(tmp_path)
+ONE_PLACE = "simulator.processes = 0\nhosts.ensembles = ['lab:3']\n"
+TWO_PLACES = ONE_PLACE.replace("'lab:3'", "'lab:3', 'lab:5'")
+TWO_SETTINGS = ONE_PLACE + "[[settings]]\nname = 'plain'\n[[settings]]\nname = 'other'\n"
+PLANTED = TWO_SETTINGS + "ensemble = { bug = 'half-quorum' }\n"
+EXPECTED = PLANTED + "expect = 'violation'\n"
+WITH_BUG = msgspec.structs.replace(run_of(8, bug="half-quorum"), setting="other")
+FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
+
+OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
+    "an expected bug was found": (EXPECTED, FOUND, True, "1 run that had to break one and did"),
+    "an expected bug was not found": (EXPECTED, MISSED, "unknown", "was not found in 1 run"),
+    "an expected bug and another were found": (EXPECTED, FOUND + BROKEN, False, "1 of 3 runs"),
+    "a planted bug was not expected": (PLANTED, FOUND, False, "1 of 2 runs"),
+    "one of two places gave no run": (TWO_PLACES, [], "unknown", "lab:5 gave no run"),
+    "a setting gave no run": (TWO_SETTINGS, [], "unknown", "'other' gave no run"),
+}
+"""The plan, what happened besides the canary and a valid run, the verdict, and some of its words."""
+
+Says = Callable[[Any, list[Entries], str], str]
+
+
+def forged(session: Controller, entries: list[Entries]) -> Tally:
+    """A session in which this happened."""
     for what, about in [*BEGUN, *(entry for group in entries for entry in group)]:
-        books.write(what, **about)
+        session.books.note(what, **about)
         if what == "count":
-            folder = tmp_path / "runs" / about["id"]
-            folder.mkdir(parents=True)
+            folder = session.folder / "runs" / about["id"]
+            folder.mkdir()
             runs = {key: n for key, n in about["runs"].items() if key not in ("harness", "complained")}
             complaints = [COMPLAINT] if "complained" in about["runs"] else []
             save_outcome(CountedOutcome(**runs, complaints=complaints), folder)
-    books.close()
-    found = decide(plan, add_up(tmp_path))
-    assert found.valid == valid
-    write_report(tmp_path)
-    said = msgspec.json.decode((tmp_path / "summary.json").read_bytes())
-    assert (said["valid"], said["summary"], said["doubts"]) == (valid, found.sentence, list(found.doubts))
-    assert said["harness_failed"] == found.harness_failed
-    page = (tmp_path / "report.html").read_text(encoding="utf-8")
-    assert f"<title>{found.word} " in page
-    first = next(ET.parse(tmp_path / "junit.xml").getroot().iter("testcase"))
-    told = {child.tag for child in first}
-    assert told == ({"failure"} if valid is False else {"error"} if valid == "unknown" else set())
-    assert summary(build(tmp_path, plan, figures.read(tmp_path)))["valid"] == valid
-    return found.sentence
+    session.books.close()
+    write_report(session.folder)
+    return session.books.tally
+
+
+@pytest.fixture
+def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Says:
+    """Runs `onethrone campaign` on a plan, with forged entries.  Returns the sentence that every output has."""
+
+    def says(valid: Any, entries: list[Entries], plan: str) -> str:
+        monkeypatch.setattr(places, "check", lambda *_: None)
+        monkeypatch.setattr(Controller, "run", lambda session: forged(session, entries))
+        file = tmp_path / "night.toml"
+        file.write_text(plan, encoding="utf-8")
+        code, out, _ = command(capsys, "campaign", file, "--results", tmp_path)
+        folder = (tmp_path / "latest").resolve()
+        found = decide(load(file), add_up(folder))
+        assert (found.valid, VALID[found.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
+        assert out.splitlines() == [found.sentence, str(folder / "report.html")]
+        assert out.startswith(f"{found.word.capitalize()}: ")
+        said = msgspec.json.decode((folder / "summary.json").read_bytes())
+        assert (said["valid"], said["summary"], said["doubts"]) == (valid, found.sentence, list(found.doubts))
+        assert said["harness_failed"] == found.harness_failed
+        pages_say(folder, found.word, found.sentence, found.sentence)
+        suites = ET.parse(folder / "junit.xml").getroot()
+        told = {child.tag for child in next(suites.iter("testcase"))}
+        assert told == ({"failure"} if valid is False else {"error"} if valid == "unknown" else set())
+        assert (suites.get("failures") != "0", suites.get("errors") != "0") == (valid is False, bool(found.doubts))
+        again, out, _ = command(capsys, "campaign", file, "--results", tmp_path, "--json")
+        printed = msgspec.json.decode(out)
+        assert (again, printed["valid"], printed["summary"]) == (code, valid, found.sentence)
+        return found.sentence
+
+    return says
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
-def test_every_output_of_a_campaign_gives_the_same_verdict(ending: str, tmp_path: Path) -> None:
+def test_every_output_of_a_campaign_gives_the_same_verdict(ending: str, every_output_says: Says) -> None:
     entries, valid = ENDINGS[ending]
-    every_output_says(valid, entries, tmp_path)
+    every_output_says(valid, entries, ONE_PLACE)
+
+
+@pytest.mark.parametrize("ending", OF_PLANS)
+def test_every_output_of_a_campaign_holds_it_to_its_plan(ending: str, every_output_says: Says) -> None:
+    plan, entries, valid, words = OF_PLANS[ending]
+    assert words in every_output_says(valid, [CANARY, PASSED, entries, over()], plan)
 
 
 @pytest.mark.parametrize("fail", [False, True])
-def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says_so(fail: bool, tmp_path: Path) -> None:
-    plan = msgspec.structs.replace(ON_HOSTS, fail_on_complaints=fail)
+def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says_so(
+    fail: bool, tmp_path: Path, every_output_says: Says
+) -> None:
+    plan = f"{ONE_PLACE}fail_on_complaints = {str(fail).lower()}"
     complained = counted(run_of(9), valid=1, complained=1)
-    sentence = every_output_says(not fail, [CANARY, PASSED, complained, over()], tmp_path, plan)
+    sentence = every_output_says(not fail, [CANARY, PASSED, complained, over()], plan)
     assert "servers themselves reported errors in 1 run" in sentence.lower()
     assert sentence.startswith("Invalid: servers" if fail else "Valid: every promise")
-    page = (tmp_path / "report.html").read_text(encoding="utf-8")
+    page = (tmp_path / "latest" / "report.html").read_text(encoding="utf-8")
     assert "229 writes out of order" in page
     assert COMPLAINT.line in page
-    cases = ET.parse(tmp_path / "junit.xml").getroot().iter("testcase")
+    cases = ET.parse(tmp_path / "latest" / "junit.xml").getroot().iter("testcase")
     assert [case.get("name") for case in cases if case.find("failure") is not None] == (
         ["the campaign is valid", "h00009: plain, 3 servers, all, seed 9"] if fail else []
     )
