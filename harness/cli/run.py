@@ -198,6 +198,11 @@ def _dry_run(plan: plans.Plan, as_json: bool) -> int:
 
 def source_plan(plan_path: Path | None, schedule: Path | None, hosts: str | None) -> tuple[plans.Plan, list[str]]:
     """The plan that the options change: the one that is given, or that of the schedule's run; and what to say of it."""
+    if not (plan_path or schedule or hosts):
+        raise UsageError(
+            "no hosts are given",
+            remedy="Give --hosts lab:5 for five throw-away hosts, --hosts n1,n2,n3 for your own, or a --plan.",
+        )
     beside = None if plan_path or schedule is None else _plan_beside(schedule, needed=not hosts)
     source = plan_path or beside
     plan = load(source) if source else plans.Plan()
