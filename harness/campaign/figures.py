@@ -28,6 +28,7 @@ ROWS_MAX = 300
 TROUBLES_MAX = 200
 POINTS_MAX = 400
 COMPLAINTS_MAX = 200
+SYSTEMS_MAX = 50
 
 
 class FigureRow(msgspec.Struct):
@@ -95,6 +96,8 @@ class Sum(msgspec.Struct):
     runs: int = 0
     complaints: dict[str, Complained] = {}
     """By signature."""
+    systems: set[str] = set()
+    """The systems that ran, with their versions."""
 
 
 class Night(msgspec.Struct):
@@ -168,6 +171,9 @@ def _add(total: Sum, campaign: Path, job: Job, counted: Counted, at: float, stat
             of_kind.runs += 1
     if job.kind == "hosts":
         _row(total, job, counted, found, at)
+    system = found.system if world == HOSTS else job.system
+    if system and len(total.systems) < SYSTEMS_MAX:
+        total.systems.add(system)
 
 
 def _row(total: Sum, job: Job, counted: Counted, found: outcomes.CountedOutcome, at: float) -> None:

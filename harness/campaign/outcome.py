@@ -62,6 +62,8 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
     folder: str = ""
     """Of a run on hosts, in the campaign's folder."""
     summary: str = ""
+    system: str = ""
+    """Of a run on hosts, with its version if the history has one."""
     seconds: float = 0.0
     """Of the runs: simulated ones, in the simulator."""
     ops: int = 0

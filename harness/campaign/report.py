@@ -25,7 +25,7 @@ from harness.campaign.verdict import CampaignVerdict, decide
 from harness.report.columns import visible
 from harness.report.document import Document
 from harness.report.page import headline, lasting, short
-from harness.results import files
+from harness.results import files, version
 from harness.results.rerun import rerun_command
 from harness.simulator import marks
 
@@ -65,6 +65,8 @@ def build(campaign: Path, plan: CampaignPlan, found: Night) -> dict[str, Any]:
     return {
         "name": plan.name,
         "campaign": str(campaign),
+        "program": version.full(),
+        "systems": sorted(total.systems),
         "verdict": {
             "valid": verdict.valid,
             "word": verdict.word,

@@ -242,10 +242,13 @@ def _judge(campaign: Path, folder: Path, how: str, why: str) -> None:
 
 
 def _of_history(run: Path, plan: CampaignPlan, job: Job, how: str, trouble: Trouble, found: CountedOutcome) -> None:
+    from harness.report.page import system_and_version, write_report
+
     verdict = check(run)
     whole = how == "whole"
     found.judged(verdict.valid if whole or verdict.valid is False else "unknown", cut=how == "cut")
     found.summary = verdict.summary
+    found.system = system_and_version(run)
     found.complaints = verdict.complaints
     found.seconds, found.ops = verdict.run["length_s"], verdict.run["ops"]
     if verdict.valid is False:
@@ -262,7 +265,6 @@ def _of_history(run: Path, plan: CampaignPlan, job: Job, how: str, trouble: Trou
         for stretch in found.coverage.slowest:
             stretch.run = found.folder
     if not (run / "report.html").exists():
-        from harness.report import write_report
         from harness.results.rerun import rerun_command
 
         verdict_file.write(verdict, run / "results.json")

@@ -7,12 +7,15 @@ from collections.abc import Mapping
 from datetime import datetime
 from functools import cache
 from importlib import resources
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from checker.history import read
 from checker.verdict import Verdict
 from harness.report.build import build
 from harness.report.bundle import bundle
+from harness.report.columns import mapping, words
 from harness.report.document import Document
 from harness.report.packed import parted
 from harness.results import version
@@ -20,6 +23,9 @@ from harness.results.folder import STAMP
 
 ENTRY = "begin.js"
 """The module of static/ that imports the others."""
+
+STARTING_OPS = 1000
+"""Maximum number of ops in which to look for the versions that servers log when they start."""
 
 _MS = 1_000_000
 _S = 1_000 * _MS
@@ -41,6 +47,7 @@ def write_report(
     Raises checker.history.HistoryError when the history cannot be read, and OSError when the report cannot be written.
     """
     view = build(Path(history_path), verdict if isinstance(verdict, Mapping) else verdict.to_dict())
+    view["run"]["system"] = system_and_version(Path(history_path))
     out = Path(out_path)
     since = "" if view["run"]["simulated"] else began(Path(history_path))  # a simulated run is a function of its seed
     half = out.with_name(f".{out.name}.{os.getpid()}")
@@ -59,6 +66,18 @@ def began(history: Path) -> str:
         return datetime.strptime(folder.name.partition("-")[0], STAMP).strftime("%Y-%m-%d %H:%M:%S UTC")
     except ValueError:
         return ""
+
+
+def system_and_version(history: Path) -> str:
+    """Such as "etcd 3.4.23".  The version is in the run's settings, or its servers log it.  Raises HistoryError."""
+    system, stated, logged = "", "", set()
+    for op in islice(read(history), STARTING_OPS):
+        value = mapping(op.value)
+        if op.f == "run":
+            system, stated = words(value.get("system")), words(mapping(value.get("settings")).get("version"))
+        elif op.f == "started" and value.get("version"):
+            logged.add(words(value["version"])[:40])
+    return f"{system} {stated or '/'.join(sorted(logged))}".strip()
 
 
 def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None, began: str = "") -> str:
