@@ -84,7 +84,7 @@ class Controller:
     """One session of a campaign.  `run` returns when the time is up, or it has to stop."""
 
     def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, say: Callable[[str], None]) -> None:
-        """`length_s`: how long to go on from now.  UsageError: another controller is at it."""
+        """`length_s`: how long to go on once it runs.  UsageError: another controller is at it."""
         self.folder = folder
         self.plan = plan
         self._say = say
@@ -108,6 +108,7 @@ class Controller:
 
     def run(self) -> Tally:
         """Goes on until the time is up.  HarnessError: the journal cannot be written, even with the kept room."""
+        self._began = time.monotonic()
         with self._signalled():
             try:
                 self.books.note("session", pid=os.getpid(), length_s=self._length_s)

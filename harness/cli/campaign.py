@@ -6,13 +6,14 @@ import json
 import os
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
 
 from checker.history import NO_JSON
-from harness import UsageError
+from harness import HarnessError, UsageError
 from harness.campaign import journal
 from harness.campaign import plan as plans
 from harness.campaign.controller import Controller
@@ -74,7 +75,7 @@ def campaign(
 
             places.check(plan, _Lines(quiet).say)
         left_s, folder = plan.length_s, _begin(plan, results)
-    return _carry_out(folder, plan, max(0.0, left_s), as_json, quiet)
+    return _carry_out(folder, plan, max(0.0, left_s), resume, as_json, quiet)
 
 
 def _planned(path: Path | None, length: float | None) -> plans.CampaignPlan:
@@ -108,13 +109,17 @@ def _begin(plan: plans.CampaignPlan, results: Path) -> Path:
     return made.path
 
 
-def _carry_out(folder: Path, plan: plans.CampaignPlan, length_s: float, as_json: bool, quiet: bool) -> int:
+def _carry_out(
+    folder: Path, plan: plans.CampaignPlan, length_s: float, resumed: bool, as_json: bool, quiet: bool
+) -> int:
     from harness.results import folder as folders
 
     say = _Lines(quiet).say
     made = folders.RunFolder(folder, folder.parent.parent)
     session = Controller(folder, plan, length_s, say)
     say(f"this campaign is kept in {folder}, and its report in {folder / 'report.html'}")
+    if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
+        _check_again(plan, say)
     made.begin()
     try:
         tally = session.run()
@@ -132,6 +137,17 @@ def _carry_out(folder: Path, plan: plans.CampaignPlan, length_s: float, as_json:
             click.echo(f"  {group.id}{planted}  {signature.promise}, {runs}: {group.failure.message}")
         click.echo(result["report"])
     return verdict.exit_code
+
+
+def _check_again(plan: plans.CampaignPlan, say: Callable[[str], None]) -> None:
+    """Warn of unusable places, even with --quiet.  To refuse would leave cut runs unjudged and other places idle."""
+    from harness.campaign import places
+
+    try:
+        places.check(plan, say)
+    except (UsageError, HarnessError, OSError) as error:
+        click.echo(f"onethrone: {error}", err=True)
+        click.echo("onethrone: the campaign goes on and retries these hosts; runs that fail make it unknown", err=True)
 
 
 def _result(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:

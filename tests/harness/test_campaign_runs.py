@@ -374,7 +374,7 @@ def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_goes
         'ensembles = ["gone1,gone2,gone3"]\nssh_config = "ssh_config"\nallowed = ["gone1", "gone2", "gone3"]',
     )
     (tmp_path / "night.toml").write_text(plan)
-    # As if they went when they had been checked: a campaign that is resumed does not check its places again.
+    # As if they went when they had been checked: a campaign that is resumed only warns of such places.
     campaign = _begin(load(tmp_path / "night.toml"), tmp_path / "results")
 
     def both(campaign: Path) -> bool:
@@ -383,6 +383,7 @@ def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_goes
     _, code = interrupted(campaign, tmp_path / "results", both, "two runs failed, seeds passed", "--resume")
     found = summary(campaign)
     assert code == 2
+    assert "[hosts] ensembles: gone1,gone2,gone3: gone1" in (tmp_path / "log").read_text()
     assert found["runs"]["simulator"]["valid"] > 0
     assert found["groups"] == []
     assert all("gone1" in told["why"] for told in found["harness"])
