@@ -39,7 +39,7 @@ from harness.campaign.journal import Job
 from harness.campaign.ledger import BALLAST_BYTES, MB, Books
 from harness.campaign.notifier import Notifier
 from harness.campaign.outcome import CountedOutcome
-from harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, run_plan, spec_of
+from harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
 from harness.campaign.tally import DONE, Open, Tally, number
 from harness.campaign.watch import RunWatch, SeedsWatch
 from harness.campaign.work import SEEDS, SPEC, WorkSpec, run_folder
@@ -89,6 +89,7 @@ class Controller:
         self.plan = plan
         self._say = say
         self._length_s = length_s
+        self._run_lengths_s = run_lengths_s(plan)
         self.books = Books(folder, plan, say)
         self.books.on_full = self._disk_is_full
         self._notifier = Notifier(self.books, say)
@@ -261,7 +262,7 @@ class Controller:
             return
         self.books.note("begin", id=job.id, pid=place.child.pid)
         if job.kind == "hosts":
-            place.watch = RunWatch(folder, self.plan, place.child)
+            place.watch = RunWatch(folder, self.plan, self._run_lengths_s[job.setting], place.child)
         elif job.kind == "simulate":
             place.watch = SeedsWatch(folder, self.plan, place.child)
         else:

@@ -47,14 +47,16 @@ from harness.plan.schema import (
     Seed,
     TimePlan,
     WorkloadPlan,
+    system_of,
+    time_limit_s,
 )
 from harness.plan.toml import did_you_mean
+from harness.runs import scheduling
 from harness.simulator import ensembles
 from harness.simulator.knobs import Knobs
 from harness.simulator.run import drawn, run_value
 from harness.simulator.simulated_run import SimulatorSettings
 from harness.systems import mixed, registry
-from harness.systems.base import RUN_S
 from nemesis.faults import KINDS, usual
 from nemesis.schedule import ScheduleError
 from node import bugs
@@ -208,7 +210,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     )
     """Kinds of fault by the name of the mix; an empty list is every kind that the hosts can do."""
     settings: tuple[Setting, ...] = (Setting(),)
-    time: TimePlan = TimePlan(limit_s=RUN_S)
+    time: TimePlan = TimePlan()
     lease_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 30.0
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
     """Of runs on hosts: see `harness.plan.schema.NemesisPlan`."""
@@ -293,9 +295,19 @@ def capacity(plan: CampaignPlan, ensemble: str) -> int:
     return len(spec_of(plan, ensemble).names)
 
 
-def run_length_s(plan: CampaignPlan) -> float:
-    """The length of every run on hosts, whatever its system."""
-    return plan.time.limit_s or RUN_S
+def run_lengths_s(plan: CampaignPlan) -> dict[str, float]:
+    """By setting, the length of its runs on hosts: the plan's, or else its system's default."""
+    runs = {setting.name: _any_run(plan, setting) for setting in plan.settings}
+    return {name: time_limit_s(run, system_of(run)) for name, run in runs.items() if run is not None}
+
+
+def _any_run(plan: CampaignPlan, setting: Setting) -> Plan | None:
+    """One of a setting's runs on hosts; None if it has none."""
+    for ensemble in plan.hosts.ensembles:
+        if fits(plan, setting, ensemble):
+            hosts = hosts_of(plan, ensemble, min(setting.servers))
+            return run_plan(plan, hosts, setting, mixes_of(plan, setting)[0], 0, plan.name)
+    return None
 
 
 def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, seed: int, name: str) -> Plan:
@@ -307,7 +319,7 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, s
         system_settings=setting.system_settings,
         hosts=msgspec.structs.replace(hosts, systems=setting.systems),
         ensemble=setting.ensemble,
-        time=msgspec.structs.replace(plan.time, limit_s=run_length_s(plan)),
+        time=plan.time,
         nemesis=NemesisPlan(
             kinds=plan.mixes[mix],
             lease_s=plan.lease_s,
@@ -446,14 +458,16 @@ def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[str]:
 def _too_short(plan: CampaignPlan, setting: Setting) -> list[str]:
     """A storm and two acts that could prove something need their time: the bound of `convergence` says how much."""
     problems = []
-    limits = {"[time] limit_s": run_length_s(plan)} if HOSTS in setting.on and plan.hosts.ensembles else {}
+    if (run := _any_run(plan, setting)) is not None:
+        try:
+            scheduling.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {k.needs for k in KINDS.values()})
+        except UsageError as error:
+            problems.append(f"[time] limit_s, for setting {setting.name}: {error.what}")
     if SIMULATOR in setting.on and plan.simulator.processes:
-        limits["[simulator] limit_s"] = plan.simulator.limit_s
-    for where, limit_s in limits.items():
         servers = min(setting.servers)
-        settings = msgspec.structs.replace(simulated(plan, setting, servers), duration_s=limit_s)
+        settings = simulated(plan, setting, servers)
         try:
             drawn(0, servers, settings, Knobs(), run_value(0, servers, "", settings))
         except (ScheduleError, msgspec.ValidationError, ValueError) as error:
-            problems.append(f"{where}, for setting {setting.name}: {error}")
+            problems.append(f"[simulator] limit_s, for setting {setting.name}: {error}")
     return problems

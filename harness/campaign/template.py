@@ -69,7 +69,7 @@ max_notification_interval_ms = 1000
 # mixes = ["crashes", "network"]
 
 [time]                        # of a run on hosts
-limit_s = 60.0                # calm, storm and the two acts
+# limit_s = 60.0              # calm, storm and the two acts; by default 60, or what the system needs (NATS: 180)
 start_s = 60.0
 collect_s = 60.0
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.campaign.child import Child
-from harness.campaign.plan import CampaignPlan, run_length_s
+from harness.campaign.plan import CampaignPlan
 from harness.campaign.work import SEEDS, run_folder
 
 _OVERLAP = 256
@@ -15,7 +15,7 @@ _CHUNK = 1 << 20
 class RunWatch:
     """A run on hosts: its history says in which phase it is."""
 
-    def __init__(self, folder: Path, plan: CampaignPlan, child: Child) -> None:
+    def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, child: Child) -> None:
         self._folder = folder
         self._child = child
         self._history: Path | None = None
@@ -25,7 +25,7 @@ class RunWatch:
         phase = b'"f":"phase","value":{"phase":"%s"'
         self._steps = [
             (b"", 2 * time.start_s + deadlines.slack_s, "starting the servers, and electing a first leader,"),
-            (phase % b"calm", run_length_s(plan) + deadlines.slack_s, "the schedule"),
+            (phase % b"calm", length_s + deadlines.slack_s, "the schedule"),
             (phase % b"end", 2 * time.collect_s + deadlines.slack_s, "collecting"),
             (b'"f":"end","value":', deadlines.judge_s, "judging"),
         ]

@@ -371,7 +371,7 @@ def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writ
     run = tmp_path / "h1" / "20261128T000000Z"
     run.mkdir(parents=True)
     child = Allowed()
-    watching = watch.RunWatch(tmp_path, CampaignPlan(), child)  # type: ignore[arg-type]
+    watching = watch.RunWatch(tmp_path, CampaignPlan(), 60, child)  # type: ignore[arg-type]
     lines = [
         {"index": n, "time": n, "process": "controller", "type": "info", "f": f, "value": value}
         for n, (f, value) in enumerate(

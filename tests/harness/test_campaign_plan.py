@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from harness import UsageError
-from harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, load, run_plan, seconds_of
+from harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, load, run_lengths_s, run_plan, seconds_of
 from harness.campaign.rotation import deal, deck
 from harness.campaign.template import TEMPLATE
 from harness.plan import checks
-from harness.plan.schema import system_of
+from harness.plan.schema import system_of, time_limit_s
 from tests.toys.claimant import ClaimantSettings
 
 
@@ -225,3 +225,19 @@ def test_a_setting_may_mix_systems(tmp_path: Path) -> None:
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text.replace("n1", "n4") + "on = ['hosts']\n[simulator]\nprocesses = 0\n"))
     assert "[settings 1] [hosts] systems: n4 is not one of the hosts" in str(caught.value)
+
+
+NATS = "simulator.processes = 0\n[[settings]]\nsystem = 'nats'\non = ['hosts']\nmixes = ['crashes']\n"
+
+
+@pytest.mark.parametrize(("text", "length_s"), [("", 60), (NATS, 180), (f"time.limit_s = 200\n{NATS}", 200)])
+def test_a_run_lasts_as_long_as_its_system_needs_unless_the_plan_says(tmp_path: Path, text: str, length_s: int) -> None:
+    plan = load(write(tmp_path, text))
+    run = run_plan(plan, hosts_of(plan, "lab:5"), plan.settings[0], "crashes", 0, "run")
+    assert time_limit_s(run, system_of(run)) == length_s
+    assert run_lengths_s(plan) == {"plain": length_s}
+
+
+def test_a_length_that_is_too_short_for_the_system_is_refused_before_the_night(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="60 s is too short"):
+        load(write(tmp_path, f"time.limit_s = 60\n{NATS}"))
