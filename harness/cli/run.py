@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from checker.counted import counted
 from harness import UsageError
 from harness.cli import systems
 from harness.cli.durations import Duration
@@ -215,7 +216,9 @@ def source_plan(plan_path: Path | None, schedule: Path | None, hosts: str | None
             plan = plan.replace(name="")  # of the folder of simulated runs
         said.append(f"the plan is {beside}, with the hosts {hosts}")
     if left_out:
-        said.append(f"the plan's {left_out} left out: there are only {len(plans.host_names(plan))} hosts")
+        said.append(
+            f"the plan's {left_out} left out: --hosts gives only {counted(len(plans.host_names(plan)), 'host')}"
+        )
     return plan, said
 
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
+from checker.counted import counted
 from harness import HostError, UsageError
 from harness.hosts import own_clock, root
 from harness.hosts.ssh import SshTransport
@@ -158,7 +159,7 @@ def _look(remote: Remote, report: HostReport, directory: str) -> None:
     sessions = remote.count_sessions(SESSIONS_MAX)
     if sessions < SESSIONS_MAX:
         remedy = f"Set MaxSessions to 10 in the host's sshd_config ({SESSIONS_MAX} at least)."
-        found("lacking", f"sshd allows only {sessions} sessions at once", remedy)
+        found("lacking", f"sshd allows only {counted(sessions, 'session')} at once", remedy)
     else:
         found("fine", f"sshd allows {SESSIONS_MAX} sessions at once")
 

@@ -70,7 +70,7 @@ def unit(name: str) -> dict[str, Any]:
         raise NotFound("systemd has no unit {} ({})".format(name, found["LoadState"]))
     if found["ActiveState"] != "active" or found["MainPID"] == "0":
         times = int(found.get("NRestarts") or 0)
-        again = f", and was restarted {times} times" if times else ""
+        again = f", and was restarted {times} {'time' if times == 1 else 'times'}" if times else ""
         raise NotFound(f"{name} does not run: it is {found['ActiveState']} ({found['SubState']}){again}")
     why = ""
     if found.get("Transient") == "yes":

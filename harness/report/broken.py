@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from checker.counted import counted
 from checker.names import rank
 from harness.report.columns import mapping, stat, texts, visible, whole
 from harness.report.faults import FaultRow
@@ -199,6 +200,6 @@ def led_to(violation: Mapping[str, Any], reigns: Iterable[Reign], faults: Iterab
     tell(since, begins.format(who=", ".join(violation["servers"])), mark=True)
     tell(violation["time"], f"the bound of {(violation['time'] - since) / 1e9:.3g} s runs out", mark=True)
     if len(within) > LED_MAX:
-        tell(within[LED_MAX]["at"], f"{len(within) - LED_MAX} more events from here on", mark=True)
+        tell(within[LED_MAX]["at"], f"{counted(len(within) - LED_MAX, 'more event')} from here on", mark=True)
     tell(end, f"this ends, after {(end - since) / 1e9:.3g} s", mark=True)
     return sorted(shown + events, key=lambda row: row["at"])

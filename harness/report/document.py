@@ -17,6 +17,8 @@ from typing import Any
 from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined, Template
 from markupsafe import Markup
 
+from checker.counted import counted
+
 
 class Document:
     """A template of a package, with the styles that follow `report.css`, and the filters that it uses."""
@@ -46,7 +48,7 @@ class Document:
             trim_blocks=True,
             lstrip_blocks=True,
         )
-        environment.filters.update(self._filters)
+        environment.filters.update(self._filters, counted=counted)
         return environment.get_template(self._name)
 
     @cached_property

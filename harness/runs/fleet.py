@@ -492,7 +492,7 @@ _HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector"'
 
 _HARM = {
     "lost": "it is lost: {reason}",
-    "missed": "{count} events of its injector were lost",
+    "missed": "the controller lost {count} of its injector's events",
     "healed": "its injector heard nothing from the controller for a lease, and undid every fault",
     **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed"), "{fault}: {error}"),
     "tail-failed": "its {stream} cannot be read: {error}",

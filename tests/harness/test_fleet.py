@@ -354,7 +354,7 @@ def test_a_host_that_was_starved_before_it_was_first_heard_is_starved_from_then_
     ("event", "says"),
     [
         ({"event": "lost", "reason": "it burnt"}, "n2: it is lost: it burnt"),
-        ({"event": "missed", "count": 7}, "n2: 7 events of its injector were lost"),
+        ({"event": "missed", "count": 7}, "n2: the controller lost 7 of its injector's events"),
         ({"event": "tail-failed", "stream": "events", "error": "EIO"}, "n2: its events cannot be read: EIO"),
         (
             {"event": "healed", "why": "lease", "faults": []},

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,11 +15,21 @@ from harness.report.build import build
 from harness.report.columns import Strings, stat, visible
 from harness.report.page import clock, lasting, render
 from tests.browser.stories import MS, S
+from tests.checker.story import Story, cut
 
 
 def test_rates_and_times_are_written_with_their_units() -> None:
     assert stat("bytes_per_s", 19262) == ("bytes", "19262/s")
     assert stat("bound_s", 3.25) == ("bound", "3.25 s")
+
+
+def test_one_of_a_thing_is_singular(tmp_path: Path) -> None:
+    story = Story(3)
+    story.elect("n3", epoch=1, at=0.5)
+    story.fault("f1", "partition", cut("n3", "n1", "n2"), begin=2, end=7)
+    story.end(at=8)
+    page = render(build(tmp_path, story.check(tmp_path).to_dict()), "")
+    assert set(re.findall(r" 1 (epochs?|faults?|violations?)\b", page)) == {"epoch", "fault", "violation"}
 
 
 def test_a_full_table_of_texts_says_so() -> None:

@@ -153,7 +153,7 @@ def _collect(reports: socket.socket, hosts: int, deadline_s: float, ends: select
             if descriptor != reports.fileno():
                 raise _Failed("the lab was ended before it was up")
         if time.monotonic() > until:
-            raise _Failed(f"only {len(pids)} of {hosts} hosts were ready after {deadline_s:.0f} s")
+            raise _Failed(f"not every host was ready after {deadline_s:.0f} s: only {len(pids)} of {hosts}")
         try:
             data, ancillary, _, _ = reports.recvmsg(1 << 16, socket.CMSG_SPACE(12), socket.MSG_DONTWAIT)
         except BlockingIOError:

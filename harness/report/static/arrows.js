@@ -8,6 +8,7 @@ import { colours } from './colours.js';
 import { arrival, arrived, isRoutine, isVote, messages, messagesIn, shortWords } from './messages.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
+import { counted } from './words.js';
 
 const ARROWS_MAX = 500;
 const LABELS_MAX = 45;
@@ -32,7 +33,7 @@ const choose = () => {
   const all = messagesIn(view.from, view.until, () => true, ARROWS_MAX);
   if (all) return [all, ''];
   const few = messagesIn(view.from, view.until, (m) => !isRoutine(m), ARROWS_MAX);
-  if (few && few.length) return [few, `; ${few.length} messages; zoom in to see pings and writes too`];
+  if (few && few.length) return [few, `; ${counted(few.length, 'message')}; zoom in to see pings and writes too`];
   return [[], '; zoom in to see messages between servers'];
 };
 
