@@ -468,6 +468,7 @@ def _data(
                 "promise": v["promise"],
                 "message": v["message"],
                 "op": v["ops"][0]["index"] if v["ops"] else 0,
+                **({"quorumless": v["servers"]} if v["promise"] == "stepping-down" else {}),
             }
             for v in violations
             if v["time"] is not None

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
+import pytest
 from playwright.sync_api import expect
 
 from tests.browser.conftest import Open
 from tests.browser.stories import S, a_minute
 from tests.browser.test_report_page import lane_point, view
+from tests.checker.story import Story, cut
 
 
 def without_leader(since: int, until: int) -> dict[str, Any]:
@@ -62,3 +65,37 @@ def test_hovering_the_bar_of_a_violation_of_liveness_shows_it(open_report: Open)
     x, _ = lane_point(page, 0, 45)
     page.mouse.move(x, box["y"] + 24 + 20 + 8)
     expect(page.locator("#tip")).to_be_hidden()
+
+
+RECORD_LABELS = """
+window.labels = [];
+const fillText = CanvasRenderingContext2D.prototype.fillText;
+CanvasRenderingContext2D.prototype.fillText = function (words, ...place) {
+  window.labels.push(words);
+  fillText.call(this, words, ...place);
+};
+"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "effects", "until_s", "why"),
+    [
+        ("pause", [{"paused": ["n3"]}], 4, "outside the majority, paused"),
+        ("partition", cut("n3", "n1 n2"), 3.6, "outside the majority"),
+        ("partition", cut("n3", "n1", "n2"), 7, "without a quorum"),
+        ("pause", [{"paused": ["n1"]}], 4, ""),
+    ],
+)
+def test_a_leader_that_cannot_lead_is_drawn_as_such(
+    open_report: Open, tmp_path: Path, kind: str, effects: object, until_s: float, why: str
+) -> None:
+    story = Story(3)
+    story.elect("n3", epoch=1, at=0.5)
+    story.fault("f1", kind, effects, begin=2, end=until_s)
+    story.end(at=until_s + 1)
+    page = open_report(tmp_path, story.check(tmp_path).to_dict())
+    page.add_init_script(RECORD_LABELS)
+    page.reload()
+    page.wait_for_function("() => window.labels.includes('epoch 1 · n3')")
+    labels = {label for label in page.evaluate("() => window.labels") if label.startswith("epoch 1 · n3, ")}
+    assert labels == ({f"epoch 1 · n3, {why}"} if why else set())

@@ -1,5 +1,5 @@
 /* The lane above the servers': who was the established leader when, when nobody was, and when the leader could not
-   lead (it was paused, or a healthy majority was without it). */
+   lead (it was paused, it had no quorum, or a healthy majority was without it). */
 import { BAR, ROOM_MIN, fitted, pen, size } from './canvas.js';
 import { colours, epochColour } from './colours.js';
 import { run } from './run.js';

@@ -115,8 +115,8 @@ const readHearing = () => {
   }
 };
 
-/* For each leadership, from when to when its leader could not lead: it was paused, or a healthy majority was without
-   it. */
+/* For each leadership, from when to when its leader could not lead: it was paused, a healthy majority was without
+   it, or it stayed too long without a quorum. */
 const readPowerless = () => {
   const { hearing, reigns } = run;
   const stretches = [];
@@ -126,6 +126,10 @@ const readPowerless = () => {
     const isOf = (h) => !hosts.includes(h);
     if (hosts) stretches.push({ a: t, b: next ? next[0] : until, isOf, why: 'outside the majority' });
   });
+  for (const { a, b, quorumless } of run.violations) {
+    const isOf = (h) => quorumless.includes(run.hosts[h].name);
+    if (quorumless && a !== null) stretches.push({ a, b, isOf, why: 'without a quorum' });
+  }
   const paused = new Map();
   for (let k = 0; k < hearing.t.length; k++) {
     const [kind, host] = hearing.atoms[hearing.a[k]];
