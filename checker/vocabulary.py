@@ -235,7 +235,7 @@ class Starved(msgspec.Struct):
 class Recovered(msgspec.Struct):
     """f `recovered`: they get it again, and have had it for a while."""
 
-    longest_ns: Count | None = None
+    longest_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)] | None = None
 
 
 class FaultOp(msgspec.Struct, gc=False):

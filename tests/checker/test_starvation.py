@@ -5,10 +5,12 @@ from __future__ import annotations
 import doctest
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import checker.starvation
 from checker.verdict import Verdict, check
+from checker.vocabulary import Recovered
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut, good
 from tests.checker.test_fitness import Told
 
@@ -186,3 +188,8 @@ def test_a_host_that_is_not_of_the_ensemble_cannot_be_starved(tmp_path: Path) ->
     story.tell("n9", "info", "starved", {}, at=3.0)
     with pytest.raises(Exception, match="'n9' reports 'starved', but it is not a host of the run's ensemble"):
         check(story.write(tmp_path / "history.jsonl"))
+
+
+def test_a_delay_that_no_float_can_hold_is_refused() -> None:
+    with pytest.raises(msgspec.ValidationError, match="longest_ns"):
+        msgspec.convert({"longest_ns": 10**400}, Recovered)
