@@ -21,6 +21,7 @@ from typing import Literal
 import msgspec
 
 from checker.promises.base import Valid
+from harness import UsageError
 from harness.campaign import figures
 from harness.campaign.coverage import BINS_A_DECADE, Coverage, Lengths
 from harness.campaign.figures import Night
@@ -112,6 +113,10 @@ class _ReadNight:
         for coverage in self.found.sum.coverage.values():
             self.covered.add(coverage)
         self.systems = {setting.name: setting.system_name for setting in self.plan.settings}
+        for _, setting, _ in self.found.tally.by:
+            if setting not in self.systems:
+                what = f"the campaign ran the setting {setting!r}, which this plan does not have"
+                raise UsageError(what, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
 
     @property
     def groups(self) -> dict[str, Group]:

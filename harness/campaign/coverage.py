@@ -31,7 +31,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -39,6 +39,7 @@ from checker.availability import Availability
 from checker.conversion import typed
 from checker.history import Op, Ordered, read
 from checker.vocabulary import RunOp, Started, State, Stopped, ValueProblem
+from harness.campaign.ranges import Amount, Measure
 from nemesis import storm
 from nemesis.faults import KINDS
 from nemesis.targets import WORDS
@@ -64,22 +65,22 @@ VICTIMS = (
 LINKS, SUBSTITUTE = "links", "a substitute"
 """In place of a word: the shape needs no aim; the word fitted nobody just then."""
 
-Counts = dict[str, int]
+Counts = dict[str, Amount]
 Table = dict[str, Counts]
 
 
 class CoverageStretch(msgspec.Struct, array_like=True):
     """One of the longest times without a leader."""
 
-    ms: float
+    ms: Measure
     after: str
-    at_s: float
+    at_s: Measure
     """When it began, in seconds of the run."""
     run: str = ""
     """Where it was seen; filled in by who knows."""
     setting: str = ""
     mix: str = ""
-    servers: int = 0
+    servers: Amount = 0
     seed: int = 0
     """Of a simulated run, which leaves no folder: with these it can be had again."""
 
@@ -87,10 +88,14 @@ class CoverageStretch(msgspec.Struct, array_like=True):
 class Lengths(msgspec.Struct):
     """How long the stretches of one sort were: a histogram, with bins on a logarithmic scale of milliseconds."""
 
-    count: int = 0
-    total_ms: float = 0.0
-    max_ms: float = 0.0
-    bins: dict[int, int] = {}
+    count: Amount = 0
+    total_ms: Measure = 0.0
+    max_ms: Measure = 0.0
+    bins: dict[Annotated[int, msgspec.Meta(ge=0, le=15 * BINS_A_DECADE)], Amount] = {}
+
+    def __post_init__(self) -> None:
+        if self.count != sum(self.bins.values()):
+            raise ValueError("the bins do not add up to the count")
 
     def take(self, ms: float) -> None:
         place = math.floor(BINS_A_DECADE * math.log10(max(ms, 1.0)))
@@ -125,7 +130,7 @@ class Coverage(msgspec.Struct):
     states: Counts = {}
     elections: dict[str, Lengths] = {}
     slowest: list[CoverageStretch] = []
-    epochs: int = 0
+    epochs: Amount = 0
     """Leaders that were established."""
 
     def add(self, other: Coverage) -> None:

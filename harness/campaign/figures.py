@@ -21,7 +21,9 @@ from harness.campaign.coverage import Coverage
 from harness.campaign.journal import Job
 from harness.campaign.outcome import Trouble
 from harness.campaign.plan import HOSTS, SIMULATOR, WORLDS
-from harness.campaign.tally import Counted, Tally
+from harness.campaign.ranges import Amount, Measure, UnixTime
+from harness.campaign.tally import Counted, Tally, add_up
+from harness.results import files
 
 SUM = ".report/sum.json"
 ROWS_MAX = 300
@@ -35,22 +37,22 @@ class FigureRow(msgspec.Struct):
     """A run on hosts."""
 
     id: str
-    at: float
+    at: UnixTime
     setting: str
-    servers: int
+    servers: Amount
     mix: str
     seed: int
     word: str
     """valid, invalid, unknown, cut"""
     bug: str
     canary: bool
-    seconds: float
-    epochs: int
-    faults: int
+    seconds: Measure
+    epochs: Amount
+    faults: Amount
     summary: str
     folder: str
     harness: str
-    complaints: int = 0
+    complaints: Amount = 0
     """Errors that its servers themselves reported."""
 
 
@@ -62,7 +64,7 @@ class Told(msgspec.Struct):
     seed: int
     folder: str
     log: str
-    at: float
+    at: UnixTime
 
 
 class Complained(msgspec.Struct):
@@ -72,8 +74,8 @@ class Complained(msgspec.Struct):
     """Of the first run with it."""
     run: str
     """The folder of that run."""
-    count: int = 0
-    runs: int = 0
+    count: Amount = 0
+    runs: Amount = 0
 
     @property
     def words(self) -> str:
@@ -83,21 +85,25 @@ class Complained(msgspec.Struct):
 class Sum(msgspec.Struct):
     """What the runs left, added up."""
 
-    counted: int = 0
+    counted: Amount = 0
     """Entries of the journal that are in it."""
     coverage: dict[str, Coverage] = msgspec.field(default_factory=lambda: {world: Coverage() for world in WORLDS})
-    marks: dict[str, int] = {}
+    marks: dict[str, Amount] = {}
     rows: list[FigureRow] = []
-    rows_left_out: int = 0
+    rows_left_out: Amount = 0
     unknowns: list[Told] = []
     harness: list[Told] = []
-    states: list[tuple[int, int]] = []
+    states: list[tuple[Amount, Amount]] = []
     """Runs so far, and abstract states of the ensemble seen so far."""
-    runs: int = 0
+    runs: Amount = 0
     complaints: dict[str, Complained] = {}
     """By signature."""
     systems: set[str] = set()
     """The systems that ran, with their versions."""
+
+    def __post_init__(self) -> None:
+        if set(self.coverage) != set(WORLDS):
+            raise ValueError("each world needs its coverage")
 
 
 class Night(msgspec.Struct):
@@ -113,6 +119,7 @@ class Night(msgspec.Struct):
 
 def read(campaign: Path) -> Night:
     """Raises UsageError."""
+    add_up(campaign)  # refuses a damaged journal, and names the line
     total = _load(campaign)
     tally = Tally()
     moments: list[tuple[float, str, Counted, bool]] = []
@@ -206,7 +213,7 @@ def _row(total: Sum, job: Job, counted: Counted, found: outcomes.CountedOutcome,
 
 def _load(campaign: Path) -> Sum:
     try:
-        return msgspec.json.decode((campaign / SUM).read_bytes(), type=Sum)
+        return msgspec.json.decode(files.read(campaign / SUM), type=Sum)
     except (OSError, *NO_JSON):
         return Sum()
 

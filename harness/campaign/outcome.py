@@ -15,7 +15,9 @@ from checker.history import NO_JSON
 from checker.promises.base import Valid
 from checker.reported_errors import ReportedError
 from harness.campaign.coverage import Coverage
+from harness.campaign.ranges import Amount, Measure, RunsOfJob
 from harness.campaign.signature import Signature
+from harness.results import files
 
 FILE = "outcome.json"
 LISTED_MAX = 50
@@ -28,7 +30,7 @@ class Failure(msgspec.Struct, omit_defaults=True):
     signature: Signature
     message: str
     seed: int
-    at_s: float
+    at_s: Measure
     """When the promise first broke, in seconds of the run."""
     also: list[str] = []
     """Other promises that it broke."""
@@ -48,11 +50,11 @@ class Trouble(msgspec.Struct, omit_defaults=True):
 class CountedOutcome(msgspec.Struct, omit_defaults=True):
     """What there is to count of a job."""
 
-    valid: int = 0
-    invalid: int = 0
-    unknown: int = 0
-    cut: int = 0
-    groups: dict[str, int] = {}
+    valid: RunsOfJob = 0
+    invalid: RunsOfJob = 0
+    unknown: RunsOfJob = 0
+    cut: RunsOfJob = 0
+    groups: dict[str, RunsOfJob] = {}
     """Runs that broke a promise, by the key of their signature."""
     failures: list[Failure] = []
     """The first of them."""
@@ -64,13 +66,13 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
     summary: str = ""
     system: str = ""
     """Of a run on hosts, with its version if the history has one."""
-    seconds: float = 0.0
+    seconds: Measure = 0.0
     """Of the runs: simulated ones, in the simulator."""
-    ops: int = 0
-    bytes: int = 0
+    ops: Amount = 0
+    bytes: Amount = 0
     """What is kept of it."""
     coverage: Coverage = msgspec.field(default_factory=Coverage)
-    marks: dict[str, int] = {}
+    marks: dict[str, Amount] = {}
     complaints: list[ReportedError] = []
     """What the servers of a run on hosts themselves reported as wrong."""
 
@@ -116,7 +118,7 @@ def save(outcome: CountedOutcome, folder: Path) -> None:
 def load(folder: Path) -> CountedOutcome | None:
     """None where there is none, or none that can be read."""
     try:
-        return msgspec.json.decode((folder / FILE).read_bytes(), type=CountedOutcome)
+        return msgspec.json.decode(files.read(folder / FILE), type=CountedOutcome)
     except (OSError, *NO_JSON):
         return None
 

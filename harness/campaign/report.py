@@ -213,7 +213,7 @@ def _named(stretch: coverage.CoverageStretch) -> dict[str, Any]:
 
 def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.CoverageStretch) -> str:
     """The command that repeats a simulated run; what the command needs of it is put into a folder of the campaign."""
-    if not stretch.setting:
+    if stretch.mix not in plan.mixes or all(setting.name != stretch.setting for setting in plan.settings):
         return ""
     from harness.simulator.inputs import INPUTS, Inputs
     from harness.simulator.run import drawn_for
@@ -243,7 +243,7 @@ def _over_time(found: Night) -> dict[str, Any]:
     moments = found.moments
     if not moments:
         return {"bars": {}, "times": [], "heights": {}, "bar_s": 0.0}
-    first, last = found.tally.began_at, max(found.tally.last_at, moments[-1][0])
+    first, last = found.tally.began_at, max(found.tally.began_at, found.tally.last_at, moments[-1][0])
     width = max((last - first) / BUCKETS, BUCKET_S)
     buckets = min(BUCKETS, int((last - first) / width) + 1)
     bars: dict[str, list[dict[str, int]]] = {}

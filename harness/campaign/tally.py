@@ -17,6 +17,7 @@ from harness.campaign import journal
 from harness.campaign.journal import Job, job_of
 from harness.campaign.outcome import Failure
 from harness.campaign.plan import HOSTS, SIMULATOR
+from harness.campaign.ranges import Amount, Measure, RunsOfJob, UnixTime
 from harness.systems import registry
 
 GROUPS_MAX = 200
@@ -29,21 +30,21 @@ GAP_S = 120.0
 class Counted(msgspec.Struct, omit_defaults=True):
     """What the journal says of a run, or of a batch, that is counted."""
 
-    valid: int = 0
-    invalid: int = 0
-    unknown: int = 0
-    cut: int = 0
-    harness: int = 0
+    valid: RunsOfJob = 0
+    invalid: RunsOfJob = 0
+    unknown: RunsOfJob = 0
+    cut: RunsOfJob = 0
+    harness: RunsOfJob = 0
     """Of them, those that failed in the harness."""
-    seconds: float = 0.0
-    ops: int = 0
-    bytes: int = 0
-    groups: dict[str, int] = {}
+    seconds: Measure = 0.0
+    ops: Amount = 0
+    bytes: Amount = 0
+    groups: dict[str, RunsOfJob] = {}
     new: list[Failure] = []
     """The first of each group that was not there before."""
     kept: dict[str, list[str]] = {}
     """Group -> folders of its runs that are kept."""
-    complained: int = 0
+    complained: RunsOfJob = 0
     """Of the runs, those whose servers themselves reported errors."""
 
     @property
@@ -105,6 +106,33 @@ class Used(msgspec.Struct):
     judged: int = 0
     """Runs that came to a verdict, whichever; not those that were cut, or failed in the harness."""
     harness: int = 0
+
+
+class _FollowUp(msgspec.Struct):
+    """What reports show of `harness.campaign.follow.said`."""
+
+    ok: bool
+    words: str = ""
+    story: str = ""
+    folder: str = ""
+    test: str = ""
+    why: list[str] = []
+    faults: Amount = 0
+    faults_before: Amount = 0
+    servers: Amount = 0
+
+
+class _EntryFields(msgspec.Struct):
+    """The types of an entry's fields, except for `job` and `runs`."""
+
+    at: UnixTime
+    what: str
+    id: str = ""
+    code: int = 0
+    why: str = ""
+    bytes: Measure = 0
+    rss_mb: Measure = 0
+    said: _FollowUp | msgspec.UnsetType = msgspec.UNSET
 
 
 class Stray(ValueError):
@@ -255,6 +283,7 @@ def add_up(folder: Path, entries: Iterable[dict[str, Any]] | None = None) -> Tal
     line = 0
     try:
         for line, entry in enumerate(entries if entries is not None else journal.read(folder), 1):  # noqa: B007
+            msgspec.convert(entry, _EntryFields)
             tally.feed(entry)
     except (KeyError, ValueError, TypeError, OverflowError) as error:
         what = f"this entry cannot follow those before it: {_why(error)}"
