@@ -24,6 +24,7 @@ from typing import Any
 import msgspec
 
 from checker.history import NO_JSON, why_no_json
+from harness.plan.toml import DOTS_MAX
 from harness.serve.tree import NotThere, Tree
 
 DEPTH_MAX = 6
@@ -317,7 +318,8 @@ def _of_run(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, Any]:
         if op.f == "run":
             return {name: _text(op.value.get(name)) for name in ("system", "bug", "seed")}
     if "plan.toml" in names:
-        plan = tomllib.loads(_read(tree, folder / "plan.toml", LINE_MAX).decode("utf-8", "replace"))
+        text = _read(tree, folder / "plan.toml", LINE_MAX).decode("utf-8", "replace")
+        plan = tomllib.loads(text) if text.count(".") <= DOTS_MAX else {}
         ensemble, system = plan.get("ensemble"), plan.get("system")
         return {
             "system": _text(next(iter(system), "") if isinstance(system, dict) else system),
@@ -358,7 +360,7 @@ def _text(value: object) -> str:
 
 
 def _number(value: object) -> float | None:
-    return float(value) if isinstance(value, int | float) else None
+    return float(value) if isinstance(value, int | float) and abs(value) < 1e15 else None
 
 
 def _count(value: object) -> int | None:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from checker.history import NO_JSON
+from harness.campaign.ranges import Measure
 from harness.serve.catalogue import FILE_MAX, CatalogueRow
 from harness.serve.tree import NotThere, Tree
 
@@ -37,8 +38,8 @@ class _FailureGroup(msgspec.Struct):
 
 class _WithoutLeader(msgspec.Struct):
     count: int
-    median_ms: float
-    p95_ms: float
+    median_ms: Measure
+    p95_ms: Measure
 
 
 class _NightSummary(msgspec.Struct):

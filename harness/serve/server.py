@@ -252,6 +252,7 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     server: ResultsServer
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True  # or each body waits 40 ms for the acknowledgement of its headers
     server_version = "onethrone"
     timeout = REQUEST_S
 
