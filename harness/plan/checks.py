@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, TypeVar, get_args, get_origin
 
 import msgspec
 
@@ -19,7 +19,7 @@ from harness.hosts import own_clock
 from harness.plan import attach
 from harness.plan.hosts import wrong_addresses
 from harness.plan.schema import HostsPlan, Plan, host_names, system_of
-from harness.plan.toml import did_you_mean, refuse, without_none
+from harness.plan.toml import did_you_mean, hints_of, refuse, without_none
 from harness.systems import registry
 from harness.systems.base import Checked, System
 from harness.systems.running import Attachable
@@ -47,7 +47,7 @@ def check(plan: Plan, where: Path | str) -> Plan:
 def problems(plan: Plan) -> list[str]:
     """Everything that is wrong with a plan; each begins with the table and the key."""
     ensemble = plan.ensemble
-    found = [*_wrong_places(plan), *wrong_numbers(plan)]
+    found = [*_wrong_places(plan), *wrong_numbers(plan), *_wrong_text(plan)]
     found += [
         f"[nemesis] kinds: there is no {kind!r}{did_you_mean(kind, KINDS)}"
         for kind in plan.nemesis.kinds
@@ -75,6 +75,14 @@ def problems(plan: Plan) -> list[str]:
     except UsageError as error:
         return [*found, f"{'[hosts] systems' if plan.hosts.systems else 'system'}: {error}"]
     return [*found, *_wrong_settings(plan), *_wrong_for(system, plan)]
+
+
+def _wrong_text(plan: Plan) -> Iterator[str]:
+    """An option may hold bytes that the plan's file cannot."""
+    try:
+        msgspec.json.encode(plan, enc_hook=str)
+    except UnicodeEncodeError as error:
+        yield f"{error.object!r} is not text in UTF-8"
 
 
 def _wrong_together(plan: Plan) -> Iterator[str]:
@@ -113,7 +121,7 @@ def _wrong_attach(plan: Plan) -> list[str]:
 def wrong_numbers(table: msgspec.Struct, at: str = "") -> list[str]:
     """Every number of a table, and of the tables in it, that is out of the range that its type gives."""
     found = []
-    for key, hint in get_type_hints(type(table), include_extras=True).items():
+    for key, hint in hints_of(type(table), ranges=True).items():
         value = getattr(table, key)
         here = f"[{at}] {key}" if at else key
         if isinstance(value, msgspec.Struct) and hint is type(value):

@@ -24,7 +24,7 @@ def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> 
             raise UsageError(f"{change!r} is not KEY=VALUE", where=option)
         try:
             table[key] = tomllib.loads(f"value = {value}")["value"]
-        except ValueError:
+        except (ValueError, RecursionError):
             table[key] = value
     problems: list[str] = []
     given = toml.decode(table, settings, problems)

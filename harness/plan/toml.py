@@ -19,6 +19,7 @@ import difflib
 import re
 import tomllib
 from collections.abc import Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 
@@ -103,12 +104,18 @@ def _where(path: Path | str, line: int | None) -> str:
     return f"{path}{f':{line}' if line else ''}: " if path else ""
 
 
+@lru_cache(maxsize=256)
+def hints_of(kind: type, *, ranges: bool = False) -> Mapping[str, Any]:
+    """The type of each key of a table.  Python compiles the annotations again at every call."""
+    return get_type_hints(kind, include_extras=ranges)
+
+
 def decode(document: dict[str, Any], kind: type[Table], problems: list[str], at: str = "") -> Table:
     """A table of a document as `kind`.  `problems` says of each key what is wrong; such a key has its default.
 
     `at` is the name of the table.  A key whose type is a table, or a list of them, is decoded in the same way.
     """
-    hints = get_type_hints(kind)
+    hints = dict(hints_of(kind))
     if SETTINGS in hints:
         parts = _with_system(document, hints, problems, at)
     else:
@@ -150,7 +157,7 @@ def _value(key: str, value: Any, hint: Any) -> Any:
         raise ValueError("a number of over 100 digits is out of range")
     try:
         return msgspec.convert(value, hint)
-    except msgspec.ValidationError:
+    except (msgspec.ValidationError, UnicodeEncodeError):
         raise ValueError(f"needs {_needed(without_none(hint))}, not {_given(value)}") from None
 
 
@@ -173,8 +180,8 @@ def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list
         settings = registry.load(name).Settings if name else None
     except UsageError as error:
         problems.append(f"{f'[{at}] ' if at else ''}{SYSTEM}: {error}")
-    of_settings = get_type_hints(settings) if settings is not None else {}
-    of_ensemble = get_type_hints(hints[ENSEMBLE])
+    of_settings = hints_of(settings) if settings is not None else {}
+    of_ensemble = hints_of(hints[ENSEMBLE])
     ensemble = document.get(ENSEMBLE, {})
     if not isinstance(ensemble, dict):
         problems.append(f"{f'[{at}] ' if at else ''}{ENSEMBLE}: needs a table, not {_given(ensemble)}")
