@@ -20,6 +20,7 @@ from harness.cli import systems
 from harness.cli.options import OWN_HOSTS, RESULTS, RunPath
 from harness.cli.run import schedule_file, source_plan
 from harness.hosts import consent
+from harness.plan import checks
 from harness.plan.hosts import host_spec
 from harness.plan.schema import Plan, system_of
 from harness.plan.toml import did_you_mean
@@ -145,12 +146,12 @@ def _asked(
     plan, _ = source_plan(None, run, hosts)
     plan = systems.given(plan, system) if system else plan
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), kinds=()))
-    under_test = system_of(plan)
+    under_test = system_of(checks.check(plan, ""))
     if install is not None and PLACEHOLDER not in install:
         raise UsageError(f"the command must contain {PLACEHOLDER}, as in './get {PLACEHOLDER}'", where="--install")
     names = _versions(versions, under_test, install)
     broken = broken_in(file.with_name("results.json")) or ()
-    if promise is None and not broken:
+    if not promise and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
     (promise, *_) = current([promise or broken[0]])
     if promise not in SAFETY + LIVENESS:

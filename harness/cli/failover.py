@@ -146,7 +146,8 @@ def _asked(names: list[str], faults: list[str], rounds: int, plan: Plan) -> Fail
     targets = []
     for number, name in enumerate(dict.fromkeys(word.strip() for word in names), 1):
         made = _plan(plan, name)
-        targets.append(Target(name, made.replace(name=f"{number}-{made.system}")))  # its runs are named so
+        of_runs = f"{number}-{system_of(made).profile().name}"  # `made.system` may be a path
+        targets.append(Target(name, made.replace(name=of_runs)))
     began = datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
     return FailoverPlan(tuple(targets), tuple(dict.fromkeys(word.strip() for word in faults)), rounds, began)
 

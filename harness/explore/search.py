@@ -25,6 +25,7 @@ import shutil
 import struct
 import tempfile
 import time
+import zlib
 from array import array
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -34,6 +35,7 @@ from harness import UsageError
 from harness.explore.ensemble import Ensembles, State
 from harness.explore.local import LATER
 from harness.explore.numbering import MS
+from harness.results import files
 from node.agent.agent import code_version
 
 _IN_MEMORY = 20_000
@@ -42,6 +44,8 @@ _STEPS_MAX = 20_000
 """Of a way on which no leader comes."""
 _LOOK_EVERY = 1_000
 """States between two looks at the clock and the memory."""
+_CRC_RESIDUE = 0x2144DF1C
+"""The CRC-32 of any bytes that end with their own CRC-32, as a saved exploration does."""
 
 CONVERGENCE_MS = 9_000
 """The bound of the promise `convergence`, with the settings of `harness.explore.ensemble`."""
@@ -286,17 +290,19 @@ class Exploration:
         """Writes all of it, or nothing.  Raises OSError."""
         making = path.with_name(path.name + ".new")
         queues = (self.now, self.next, self.later)
-        with making.open("wb") as file:
+        with making.open("w+b") as file:
             file.write(_begin())
             pickle.dump({name: value for name, value in vars(self).items() if value not in queues}, file, protocol=5)
             for queue in queues:
                 queue.save(file)
+            file.seek(0)
+            file.write(struct.pack("<I", _crc(file)))
         making.replace(path)
 
     @staticmethod
     def load(path: Path) -> Exploration:
         """Raises OSError, and UsageError for a file that this version did not write."""
-        with path.open("rb") as file:
+        with files.open_file(path, buffering=-1) as file:
             begin = _begin()
             if file.read(len(begin)) != begin:
                 raise UsageError(
@@ -304,13 +310,22 @@ class Exploration:
                     where=str(path),
                     remedy="Explore again from the start.",
                 )
+            file.seek(0)
+            if _crc(file) != _CRC_RESIDUE:  # damaged bytes can make pickle and marshal do anything
+                raise UsageError("the file is cut off or damaged", where=str(path), remedy="Explore again.")
+            file.seek(len(begin))
             exploration = object.__new__(Exploration)
-            try:
-                vars(exploration).update(pickle.load(file))
-                exploration.now, exploration.next, exploration.later = (StateQueue.load(file) for _ in range(3))
-            except (EOFError, pickle.UnpicklingError):
-                raise UsageError("the file is cut off", where=str(path), remedy="Explore again.") from None
+            vars(exploration).update(pickle.load(file))
+            exploration.now, exploration.next, exploration.later = (StateQueue.load(file) for _ in range(3))
             return exploration
+
+
+def _crc(file: IO[bytes]) -> int:
+    """The CRC-32 of the rest of the file."""
+    crc = 0
+    while piece := file.read(1 << 20):
+        crc = zlib.crc32(piece, crc)
+    return crc
 
 
 def _begin() -> bytes:

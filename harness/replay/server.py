@@ -18,6 +18,7 @@ The rules:
 from __future__ import annotations
 
 import json
+import struct
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass, field
@@ -31,14 +32,25 @@ from harness import UsageError
 from harness.results import files
 from node.agent import journal
 from node.agent.journal import Entry, JournalError, JournalStep, Start, digest
+from node.agent.storage import StorageError
 from node.config import Config
 from node.protocol import describe
 from node.protocol.events import Effect, Report
 from node.protocol.server import Server
+from node.wire.jute import WireError
 
 JOURNAL = "journal.jsonl"
 
-WRONG_TYPE = (TypeError, AttributeError, LookupError, ValueError, ArithmeticError)
+WRONG_TYPE = (
+    struct.error,
+    WireError,
+    StorageError,
+    TypeError,
+    AttributeError,
+    LookupError,
+    ValueError,
+    ArithmeticError,
+)
 """What comes of a line with a right CRC that another program wrote."""
 WRONG_FIELD = "whole, but a field of it is not of the kind that belongs there"
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from datetime import datetime
 from functools import cache
@@ -18,7 +17,7 @@ from harness.report.bundle import bundle
 from harness.report.columns import mapping, words
 from harness.report.document import Document
 from harness.report.packed import parted
-from harness.results import version
+from harness.results import files, version
 from harness.results.folder import STAMP
 
 ENTRY = "begin.js"
@@ -50,7 +49,7 @@ def write_report(
     view["run"]["system"] = system_and_version(Path(history_path))
     out = Path(out_path)
     since = "" if view["run"]["simulated"] else began(Path(history_path))  # a simulated run is a function of its seed
-    half = out.with_name(f".{out.name}.{os.getpid()}")
+    half = files.unfinished(out)
     try:
         half.write_text(render(view, rerun_command, title, since), encoding="utf-8", errors="replace")
         half.replace(out)

@@ -35,9 +35,14 @@ def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
     return b"".join(parts)
 
 
+def unfinished(path: Path) -> Path:
+    """A hidden name for `path` while it is written.  `Path.with_name` would raise for "." and "/"."""
+    return path.parent / f".{path.name}.{os.getpid()}"
+
+
 def put(path: Path, data: bytes) -> None:
     """Write the whole file or none of it.  Raises OSError."""
-    half = path.with_name(f".{path.name}.{os.getpid()}")
+    half = unfinished(path)
     try:
         half.write_bytes(data)
         half.replace(path)

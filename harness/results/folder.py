@@ -94,12 +94,17 @@ def check_place(results: Path) -> None:
     raise UsageError(f"{results}: no run can be kept there: {why}; choose another --results")
 
 
-def create(results: Path, name: str) -> RunFolder:
-    """Make the folder of a run that begins now."""
+def check_name(name: str) -> None:
+    """Refuse a name that a run's folder cannot have."""
     if not _NAME.fullmatch(name) or name in ("latest", "current"):
         raise UsageError(
             f"name {name!r}: a run's name is letters, digits, '.', '_' and '-', and begins with a letter or digit"
         )
+
+
+def create(results: Path, name: str) -> RunFolder:
+    """Make the folder of a run that begins now."""
+    check_name(name)
     stamp = datetime.now(UTC).strftime(STAMP)
     try:
         (results / name).mkdir(parents=True, exist_ok=True)

@@ -40,7 +40,7 @@ def pack(run: Path, out: Path | None = None) -> Path:
     """Pack a run's folder into `out`, or into the file `name_of` in the working directory.  Raises UsageError."""
     folder = _folder(run)
     path = out or Path(name_of(folder))
-    half = path.with_name(f".{path.name}.{os.getpid()}")
+    half = files.unfinished(path)
     try:
         with zipfile.ZipFile(half, "x", zipfile.ZIP_DEFLATED) as archive:
             sums = [f"{_put(archive, folder, name)}  {name}\n" for name in _names(folder)]
@@ -63,8 +63,8 @@ def unpack(path: Path, out: Path | None = None) -> Path:
 
     If it was unpacked there before, that folder is taken.
     """
-    folder = out or path.with_suffix("")
-    half = folder.with_name(f".{folder.name}.{os.getpid()}")
+    folder = out or path.parent / path.stem
+    half = files.unfinished(folder)
     try:
         with files.open_file(path) as file, zipfile.ZipFile(file) as archive:
             members = _members(archive, path.stat().st_size)
@@ -82,7 +82,7 @@ def unpack(path: Path, out: Path | None = None) -> Path:
         why = "it holds no run"
     except OSError as error:
         raise UsageError(f"it cannot be unpacked: {error.strerror}", where=str(error.filename or path)) from None
-    except (zipfile.BadZipFile, zlib.error, EOFError, ValueError, NotImplementedError, RuntimeError):
+    except (zipfile.BadZipFile, zlib.error, EOFError, ValueError, OverflowError, RuntimeError):
         why = "it is not a zip archive, or it is damaged"
     else:
         return folder

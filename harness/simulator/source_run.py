@@ -98,6 +98,6 @@ def broken_in(path: Path) -> tuple[str, ...] | None:
         broken = {name: result for name, result in results.items() if result.get("judged", True)}
         broken = {name: result for name, result in broken.items() if result.get("valid") is False}
         first = {name: min(v["time"] for v in result["violations"]) for name, result in broken.items()}
+        return names.current(sorted(first, key=lambda name: (first[name], name)))
     except (OSError, *NO_JSON, KeyError, TypeError, AttributeError):
         return None
-    return names.current(sorted(first, key=lambda name: (first[name], name)))

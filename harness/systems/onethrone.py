@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from checker.history import NO_JSON
 from harness.hosts import archive
 from harness.systems.base import (
     Command,
@@ -150,7 +151,7 @@ class OnethroneEvents:
                 yield ProcessStarted(at, event.value)
             elif event.f == "stopped":
                 yield ProcessStopped(at, event.value)
-        except msgspec.MsgspecError as error:
+        except NO_JSON as error:
             yield Unreadable(line[:LINE_SHOWN], str(error))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ from harness.cli.export import export
 from harness.cli.simulate import simulate_command
 from harness.replay.messages import exchange
 from harness.replay.run import replay_run
+from harness.simulator.source_run import broken_in
 from tests.harness.test_replay import command, lines, rewrite
 
 
@@ -72,3 +74,19 @@ def test_an_export_refuses_a_value_that_nests_hundreds_of_levels(run: Path, to: 
     error = CliRunner().invoke(export, [str(run), "--to", to], standalone_mode=False).exception
     assert isinstance(error, UsageError)
     assert "history.jsonl:1: it nests more than" in str(error)
+
+
+def test_a_walk_ends_with_a_request_that_cannot_be_forwarded(run: Path) -> None:
+    def forge(body: Any) -> Any:
+        body["event"]["ClientRequest"][0] = None
+        return body
+
+    journal = run / "n1" / "journal.jsonl"
+    rewrite(journal, next(number for number, line in enumerate(lines(journal), 1) if "ClientRequest" in line), forge)
+    assert isinstance(command(run, "--server", "n1", "--step").exception, UsageError)
+
+
+def test_violations_whose_times_cannot_be_compared_are_no_verdict(tmp_path: Path) -> None:
+    results = {name: {"valid": False, "violations": [{"time": at}]} for name, at in (("votes", 1), ("epochs", None))}
+    (tmp_path / "results.json").write_text(json.dumps({"results": results}))
+    assert broken_in(tmp_path / "results.json") is None

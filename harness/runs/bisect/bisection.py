@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgspec
 
 from checker.counted import counted
-from checker.history import NO_JSON
+from checker.history import NO_JSON, why_no_json
 from checker.verdict import Verdict
 from harness import UsageError
 from harness.results import files
@@ -35,7 +35,7 @@ class ReleaseRun(msgspec.Struct, frozen=True):
 class TriedRelease(msgspec.Struct):
     """A version, and its runs so far."""
 
-    version: str
+    version: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9.!+_-]{0,39}\Z")]
     runs: list[ReleaseRun] = []
 
     def count(self, outcome: Outcome) -> int:
@@ -69,7 +69,7 @@ class Bisection(msgspec.Struct, kw_only=True):
     system: str
     promise: str
     hosts: str
-    asked: int
+    asked: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)]
     """Runs of each release that is tried."""
     releases: Annotated[list[TriedRelease], msgspec.Meta(min_length=2)]
     """The oldest first."""
@@ -160,7 +160,7 @@ def load(folder: Path) -> Bisection:
     except OSError as error:
         raise UsageError(f"{file}: there is no bisection to go on with: {error.strerror}") from None
     except NO_JSON as error:
-        raise UsageError(f"{file}: it is damaged, so begin a new bisection: {error}") from None
+        raise UsageError(f"{file}: it is damaged, so begin a new bisection: {why_no_json(error)}") from None
 
 
 def table(found: Bisection) -> str:

@@ -13,6 +13,7 @@ from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 
+from checker.history import NO_JSON, why_no_json
 from checker.promises.base import Valid
 from harness import UsageError
 from harness.results import files
@@ -121,9 +122,9 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     cores: int
     """Of the machine that measured, and its load, the mean of 15 minutes, when the last run ended."""
     load: float
-    systems: list[str]
-    faults: list[str]
-    asked: Annotated[int, msgspec.Meta(ge=1)]
+    systems: Annotated[list[str], msgspec.Meta(min_length=1)]
+    faults: Annotated[list[str], msgspec.Meta(min_length=1)]
+    asked: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)]
     """Rounds of each system with each fault."""
     rows: list[FailoverRow]
     broken: list[BrokenRun] = []
@@ -171,8 +172,8 @@ def load(path: Path, where: str = "") -> Failover:
         return _decoder.decode(files.read(file))
     except OSError as error:
         why = error.strerror or "cannot be read"
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        why = f"this is not a {FILE}, or it is damaged: {error}"
+    except NO_JSON as error:
+        why = f"this is not a {FILE}, or it is damaged: {why_no_json(error)}"
     raise UsageError(f"{file}: {why}", where=where, remedy=f"`onethrone failover` writes a {FILE}.")
 
 

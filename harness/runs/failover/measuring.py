@@ -20,13 +20,14 @@ import msgspec
 import networkx  # noqa: F401 - the first partition would begin a second late, and be so much shorter
 
 from checker.counted import counted
-from checker.history import HistoryError
+from checker.history import NO_JSON, HistoryError
 from harness import HarnessError
 from harness.plan import checks
 from harness.plan.file import load as load_plan
 from harness.plan.hosts import host_spec
 from harness.plan.schema import Plan, host_names, system_of
 from harness.results import files, version
+from harness.results.folder import check_name
 from harness.runs.failover import figures, page, schedules
 from harness.runs.failover.baseline import Baseline
 from harness.runs.failover.figures import BrokenRun, Failover, FailoverRow
@@ -69,6 +70,7 @@ def check(plan: FailoverPlan, baseline: Baseline | None) -> None:
     """Refuse what cannot be measured, or not be compared, before anything is made.  Raises UsageError."""
     for target in plan.targets:
         checks.check(target.plan, "")
+        check_name(target.plan.name)
         schedules.check_faults(target.plan, plan.faults)
         if baseline is not None:
             for fault in plan.faults:
@@ -181,7 +183,7 @@ class Measurement:
         for path in self._folders(target):
             try:
                 verdict = msgspec.json.decode(files.read(path / "results.json"), type=_RunVerdict)
-            except (OSError, msgspec.DecodeError):
+            except (OSError, *NO_JSON):
                 continue  # it was killed before its verdict
             if verdict.valid is False:
                 yield BrokenRun(str(path.relative_to(self.folder)), verdict.summary)

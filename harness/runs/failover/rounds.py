@@ -26,13 +26,13 @@ import itertools
 from collections.abc import Iterable
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
 from checker.availability import Availability
 from checker.conversion import typed
-from checker.history import Op, ordered, read
+from checker.history import HistoryError, Op, ordered, read
 from checker.promises.convergence import bound_ns
 from checker.vocabulary import End, FaultOp, Phase, RunOp, Started, State, ValueProblem
 
@@ -46,6 +46,9 @@ not verified  no host confirmed the fault, so nothing was measured
 starved       a host did not get the processor, so the lengths say nothing of the system
 unknown       reports are missing, or the round ended too early to tell"""
 
+Milliseconds = Annotated[float, msgspec.Meta(ge=-1e15, le=1e15)]
+"""Any difference of two times in a history."""
+
 
 class Round(msgspec.Struct, frozen=True):
     """One fault, and what it cost.  A length that was not measured is None."""
@@ -55,9 +58,9 @@ class Round(msgspec.Struct, frozen=True):
     """The folder of its run."""
     at_s: float
     """When the fault began, in seconds of the run."""
-    without_leader_ms: float | None = None
-    without_writes_ms: float | None = None
-    quiet_ms: float | None = None
+    without_leader_ms: Milliseconds | None = None
+    without_writes_ms: Milliseconds | None = None
+    quiet_ms: Milliseconds | None = None
     """The longest time between two writes in the second before the fault."""
     fault: str = ""
     """Its id in the schedule."""
@@ -68,6 +71,18 @@ class RunRounds(NamedTuple):
 
     by_fault: dict[str, list[Round]]
     version: str = ""
+
+
+class _FaultAim(msgspec.Struct):
+    """The fields of a fault's op that the checkers do not validate."""
+
+    targets: list[str] | None = None
+    began: dict[str, Annotated[int, msgspec.Meta(gt=-(1 << 62), lt=1 << 62)]] | None = None
+
+
+class _MeasuredGroup(msgspec.Struct):
+    group: str
+    members: list[str]
 
 
 class _Open:
@@ -99,7 +114,10 @@ class _Open:
 
 def read_rounds(folder: Path) -> RunRounds:
     """The rounds of a run that were over when its history ended.  Raises HistoryError."""
-    return rounds_of(read(folder), folder.name)
+    try:
+        return rounds_of(read(folder), folder.name)
+    except (ValueProblem, msgspec.ValidationError) as problem:
+        raise HistoryError(folder, None, str(problem)) from None
 
 
 def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:
@@ -113,20 +131,23 @@ def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:
 def _of_one_group(ops: Iterable[Op]) -> Iterable[Op]:
     """The ops as those of a run that has the measured group only."""
     before = itertools.takewhile(lambda op: op.f != "phase", ops)
-    made = [op.value for op in before if op.process == "controller" and op.f == "group"]
-    return (one for op in ops if (one := _in_group(op, **made[-1])) is not None) if made else ops
+    made = [
+        msgspec.convert(op.value, _MeasuredGroup) for op in before if op.process == "controller" and op.f == "group"
+    ]
+    return (one for op in ops if (one := _in_group(op, made[-1].group, made[-1].members)) is not None) if made else ops
 
 
 def _in_group(op: Op, group: str, members: list[str]) -> Op | None:
     """The op as this group has it; None for one that is about another group."""
     value = op.value
     if op.f == "run":
+        msgspec.convert(value, RunOp)
         ensemble = {
             host: {**server, "role": "participant" if host in members else "observer"}
             for host, server in value["ensemble"].items()
         }
         return msgspec.structs.replace(op, value={**value, "ensemble": ensemble, "groups": None})
-    if op.f in ("state", "stored"):
+    if op.f in ("state", "stored") and isinstance(value, dict):
         return msgspec.structs.replace(op, value={**value, "group": None}) if value.get("group") == group else None
     return None if op.f == "group" else op
 
@@ -155,7 +176,7 @@ class _RoundsReader:
             if op.f == "create" and op.type == "ok":
                 self._writes.append(op.time)
             return
-        raw = op.value
+        raw = op.value or {}
         try:
             if not typed(op, self._run):
                 return
@@ -169,7 +190,8 @@ class _RoundsReader:
             return
         if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
             self._close(op.time)
-            target = next(iter(raw.get("targets") or ()), None)
+            targets = msgspec.convert(raw, _FaultAim).targets or ()
+            target = next((host for host in targets if host in self._world.running), None)
             leader = target if target in self._world.leading else self._leader or target
             self._open = _Open(str(raw.get("shape") or op.f), str(raw.get("fault")), op.time, leader)
         elif type(value) is Phase and value.phase == "majority":
@@ -192,7 +214,7 @@ class _RoundsReader:
                 round_.over_at = op.time
             elif op.type == "ok" and round_.leader is not None:
                 round_.verified = bool(raw.get("evidence"))
-                round_.began = min((raw.get("began") or {}).values(), default=round_.began)
+                round_.began = min((msgspec.convert(raw, _FaultAim).began or {}).values(), default=round_.began)
                 if not self._serves(round_.leader):
                     round_.lose(round_.began)
         elif op.process == round_.leader and round_.leader not in self._world.leading:

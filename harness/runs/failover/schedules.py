@@ -79,7 +79,7 @@ def workload(servers: int) -> WorkloadPlan:
 
 def _some(rounds: Mapping[str, int]) -> list[str]:
     """As many rounds as one run has, of each fault about as many."""
-    turns = range(max(rounds.values()))
+    turns = range(ROUNDS_A_RUN)
     return [fault for turn in turns for fault, count in rounds.items() if turn < count][:ROUNDS_A_RUN]
 
 

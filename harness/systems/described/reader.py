@@ -16,10 +16,11 @@ The rules:
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Annotated, TypedDict
 
 import msgspec
 
+from checker.history import NO_JSON
 from harness.systems.base import Complaint, GrantedEpoch, HostTime, ProcessStarted, Said, Statement, Unreadable
 from harness.systems.described.commands_on_host import MARK
 from harness.systems.described.patterns import Found, Pattern
@@ -36,6 +37,18 @@ HELD_MAX = 100
 WHEN_READ = HostTime()
 Patterns = Mapping[str, Sequence[Pattern]]
 """By key of `[says]`."""
+
+
+class _OwnLine(TypedDict, total=False):
+    """A line of `commands_on_host`."""
+
+    started: object
+    gone: object
+    ready: object
+    ended: str
+    answer: str | None
+    at_s: float
+    took_s: Annotated[float, msgspec.Meta(ge=0, le=1e9)]
 
 
 class DescribedLog:
@@ -71,11 +84,11 @@ class DescribedLog:
                 yield from self._say(said, WHEN_READ)
         if mark:
             try:
-                yield from self._event(msgspec.json.decode(ours, type=dict[str, Any]))
-            except (msgspec.MsgspecError, KeyError, TypeError):
+                yield from self._event(msgspec.json.decode(ours, type=_OwnLine))
+            except (*NO_JSON, KeyError):
                 yield Unreadable(line[:LINE_MAX], "it was damaged by what the server printed into it")
 
-    def _event(self, event: dict[str, Any]) -> Iterator[Statement]:
+    def _event(self, event: _OwnLine) -> Iterator[Statement]:
         """What `commands_on_host` has to say."""
         if "started" in event or "gone" in event:
             self._begin()
@@ -165,6 +178,8 @@ def _epoch(found: Found | None) -> int | None:
 
 def _whole(text: str) -> int:
     """The number, also one such as 0x1f.  Raises ValueError."""
+    if len(text) > LINE_MAX:  # Python reads longer hexadecimal numbers than it can print
+        raise ValueError(text)
     return int(text, 16 if text[:2] in ("0x", "0X") else 10)
 
 

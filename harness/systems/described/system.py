@@ -15,7 +15,7 @@ from harness.systems.base import Claim, Command, Ensemble, Profile, ServerPort, 
 from harness.systems.described import commands_on_host
 from harness.systems.described.clients import CommandClients
 from harness.systems.described.description import WITHIN, Description, read
-from harness.systems.described.patterns import Pattern, quoted
+from harness.systems.described.patterns import Pattern, quoted, wrong
 from harness.systems.described.reader import LOG, DescribedLog
 from harness.systems.running import ConfiguredServers, RunningServer
 
@@ -104,7 +104,8 @@ class Described:
     def follow(self, host: str) -> DescribedLog:
         says, values = self._said.says, self._values(host)
         patterns = {
-            key: [Pattern(_fill(text, values, quoted)) for text in getattr(says, key)] for key in says.__struct_fields__
+            key: [_pattern(key, _fill(text, values, quoted)) for text in getattr(says, key)]
+            for key in says.__struct_fields__
         }
         return DescribedLog(self.identity(host), patterns, asks=self.asks, has_ready=bool(self._said.ready))
 
@@ -172,6 +173,13 @@ class Described:
             "peers": between.join(listed.values()),
             "others": between.join(peer for name, peer in listed.items() if name != host),
         }
+
+
+def _pattern(key: str, filled: str) -> Pattern:
+    """Raises UsageError: the values of placeholders can spoil a pattern that was right without them."""
+    if filled.strip() and (why := next(wrong(key, filled), "")):
+        raise UsageError(f"with its placeholders filled in, it {why}", where=f"[says] {key}")
+    return Pattern(filled)
 
 
 def _fill(text: str, values: Mapping[str, str], written: Callable[[str], str] = str) -> str:

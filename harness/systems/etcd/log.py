@@ -36,6 +36,7 @@ from datetime import datetime
 
 import msgspec
 
+from checker.history import NO_JSON
 from harness.systems.base import Complaint, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
 from harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
 
@@ -83,7 +84,7 @@ class EtcdLog:
         try:
             logged = _decoder.decode(line)
             self._at = HostTime(wall_ns=_wall_ns(logged.ts) + 500_000, error_ns=500_000)
-        except (msgspec.DecodeError, ValueError):
+        except NO_JSON:
             yield Unreadable(line[:LINE_MAX], "it is not a line of etcd's log")
             return
         if logged.level in _COMPLAIN:

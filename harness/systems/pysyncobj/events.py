@@ -14,6 +14,7 @@ from typing import Literal
 
 import msgspec
 
+from checker.history import NO_JSON
 from harness.systems.base import (
     Complaint,
     GrantedEpoch,
@@ -54,7 +55,7 @@ class PySyncObjEvents:
     def read(self, line: str) -> Iterator[Statement]:
         try:
             event = _decoder.decode(line)
-        except msgspec.MsgspecError as error:
+        except NO_JSON as error:
             yield Unreadable(line[:LINE_MAX], str(error))
             return
         at = HostTime(event.at)
