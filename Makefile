@@ -3,6 +3,7 @@
 #   make test    everything that CI checks
 #   make compiled   the inner loop of simulations, in C: twice as many seeds a second
 #   make referee  the checkers against the referee on a million random histories, two hours of two cores
+#   make fuzz    CASES mutated inputs (400,000) over all commands, without a network: about an hour
 #   make night   campaigns with places that fail in every way, RUNS runs: two hours
 #   make findings  the schedules of docs/findings.md, three times each: about 25 minutes
 #   make failover  measure the table of docs/failover.md, on a quiet machine: 80 minutes; goes on where it was
@@ -20,7 +21,7 @@ TESTERS ?= 2
 VENV := .venv
 STAMP := $(VENV)/.installed
 
-.PHONY: run test check vms attach bench audit referee night findings failover compiled host-packages test-packages clean
+.PHONY: run test check vms attach bench audit referee fuzz night findings failover compiled host-packages test-packages clean
 
 run: $(STAMP) host-packages
 	$(VENV)/bin/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
@@ -56,6 +57,11 @@ SEEDS ?= 1000000
 
 referee: $(STAMP) compiled
 	$(VENV)/bin/python -m tests.checker --seeds $(SEEDS) --processes $$(nproc) --keep build/referee
+
+CASES ?= 400000
+
+fuzz: $(STAMP) host-packages
+	unshare --map-root-user --net sh -c 'ip link set lo up && exec $(VENV)/bin/python -m tests.fuzz.commands --seed $(SEED) --count $(CASES) --keep build/fuzz'
 
 RUNS ?= 200
 

@@ -33,6 +33,8 @@ class Corpus(NamedTuple):
     port: int
     stderr: Path
     """The file that descriptor 2 is."""
+    saved: Path
+    """What other commands read: see `tests.fuzz.saved`."""
 
 
 class Box:

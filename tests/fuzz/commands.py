@@ -12,7 +12,8 @@ Each case is drawn from the seed and its number: a command, its files and option
 
 Nothing is run for long: what would make hosts, runs or campaigns ends where its checks end (`STARTED`).  Options that
 name folders to write to are not mutated.  Mutated hosts may have any address: without a network namespace of its own
-(`unshare -n`), the target `ssh_config` is left out.
+(`unshare -n`), the target `ssh_config` is left out.  No case can start a program, log in to a host, or see this
+machine's labs and images.
 """
 
 from __future__ import annotations
@@ -35,9 +36,11 @@ from random import Random
 from types import FrameType
 from typing import Any, NamedTuple, NoReturn
 
+from tests.fuzz import targets, tool_targets
 from tests.fuzz.box import STARTED, Box, isolated
 from tests.fuzz.prepared import prepared
-from tests.fuzz.targets import TARGETS
+
+TARGETS = targets.TARGETS | tool_targets.TARGETS
 
 CPU_S = 10
 WALL_S = 120
@@ -199,12 +202,13 @@ def main() -> int:
     parser.add_argument("--only", default=",".join(name for name in TARGETS if name != "ssh_config" or isolated()))
     parser.add_argument("--keep", type=Path, help="keep the box of the first case of each kind of problem here")
     options = parser.parse_args()
+    keep = options.keep and options.keep.resolve()  # each case changes the working directory
     sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     seen: collections.Counter[str] = collections.Counter()
     count: collections.Counter[tuple[str, Any]] = collections.Counter()
     spent: collections.Counter[str] = collections.Counter()
     slowest: dict[str, float] = {}
-    folder = Path(tempfile.mkdtemp(prefix="fuzz-"))
+    folder = Path(tempfile.mkdtemp(prefix="fuzz-", dir="/dev/shm"))  # on a disk, rmdir took an eighth of the time
     try:
         found = cases(
             options.seed, range(options.first, options.first + options.count), options.only.split(","), folder
@@ -221,10 +225,8 @@ def main() -> int:
                     seen[kind] += 1
                     if seen[kind] <= 2:
                         print(f"#{number} {case.target} {' '.join(case.words)[:300]!r}\n    {problem}", flush=True)
-                        if options.keep and seen[kind] == 1:
-                            shutil.copytree(
-                                folder / "box", options.keep / str(number), symlinks=True, dirs_exist_ok=True
-                            )
+                        if keep and seen[kind] == 1:
+                            shutil.copytree(folder / "box", keep / str(number), symlinks=True, dirs_exist_ok=True)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     for target in sorted({target for target, _ in count}):

@@ -5,14 +5,17 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import subprocess
 import tarfile
 import threading
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any, NoReturn
 from unittest.mock import patch
 
 from tests.checker.random_histories import random_history
+from tests.fuzz import saved
 from tests.fuzz.box import HERE, NODE_S, STARTED, Corpus, isolated
 
 RANDOM_HISTORIES = 40
@@ -40,9 +43,10 @@ def prepared(folder: Path) -> Iterator[Corpus]:
     campaign = folder / "campaign"
     campaign.mkdir()
     for path in night.iterdir():
-        if path.is_file() and path.name != "report.html":
+        if path.is_file() and path.name not in ("report.html", ".lock"):  # cases must not share a lock
             shutil.copy(path, campaign)
     _prepare_node(folder / "node")
+    saved.prepare(folder / "saved", folder / "run", night)
     stderr = folder / "stderr"
     old = os.dup(2)
     with stderr.open("ab") as file:
@@ -53,7 +57,7 @@ def prepared(folder: Path) -> Iterator[Corpus]:
         histories.append(folder / f"random-{seed}.jsonl")
         random_history(seed).write(histories[-1])
     try:
-        with _stopping(), serving(folder / "served") as server:
+        with _stopping(), _harmless(folder), serving(folder / "served") as server:
             yield Corpus(
                 folder / "run",
                 folder / "small",
@@ -63,6 +67,7 @@ def prepared(folder: Path) -> Iterator[Corpus]:
                 folder / "served",
                 server.server_port,
                 stderr,
+                folder / "saved",
             )
     finally:
         os.dup2(old, 2)
@@ -115,22 +120,64 @@ cnxTimeout=500
 """
 
 
+def started(*_: Any, **__: Any) -> NoReturn:
+    raise SystemExit(STARTED)
+
+
+@contextlib.contextmanager
+def _harmless(folder: Path) -> Iterator[None]:
+    """Nothing is healed, removed, built or installed, and no program runs: mutated input holds shell commands."""
+    from harness.results import version
+
+    def forbidden(_: Any, command: Any, **__: Any) -> NoReturn:
+        raise AssertionError(f"a case must not run {command}")
+
+    version.full()  # it runs git, once
+    (folder / "cache/onethrone/images/old").mkdir(parents=True)
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(patch.dict(os.environ, XDG_CACHE_HOME=str(folder / "cache")))
+        stack.enter_context(patch.object(subprocess.Popen, "__init__", forbidden))
+        for name, what in (
+            ("os.execv", forbidden),
+            ("click.shell_completion.BashComplete._check_version", lambda shell: None),
+            ("harness.systems.nats.release._installed", lambda version: None),
+            ("harness.cli.system.started", started),
+            ("harness.cli.explore._ExplorationWatch.run", started),
+            ("harness.hosts.provision.images.Image.remove", started),
+            ("harness.hosts.provision.images.Image.size_bytes", 0),
+            ("harness.hosts.provision.images.Recipe.folder", started),
+            ("harness.hosts.provision.lab.end", started),
+            ("harness.hosts.provision.lab.running", list),
+            ("harness.hosts.ssh.remote.Remote.__init__", started),
+            ("harness.runs.bisect.installer._output", started),
+            ("harness.systems.pypi._pip", started),
+            ("harness.systems.pypi.releases", lambda project: saved.RELEASES),
+        ):
+            stack.enter_context(patch(name, what))
+        yield
+
+
 @contextlib.contextmanager
 def _stopping() -> Iterator[None]:
     """Whatever would begin a run, a campaign, a search or hosts ends with `STARTED` instead."""
     import harness.campaign.controller
     import harness.campaign.places
+    import harness.cli.campaign
     import harness.cli.hosts
     import harness.cli.simulate
+    import harness.hosts.archive
     import harness.hosts.provision.registry
     import harness.runs.run
+    import harness.serve.catalogue
     import harness.serve.server
+    import harness.serve.watching
     import harness.shrink.run
     import node.agent.agent
     import node.agent.links
 
-    def started(*_: Any, **__: Any) -> NoReturn:
-        raise SystemExit(STARTED)
+    def unlocked(controller: Any) -> NoReturn:
+        controller.books.close()
+        started()
 
     hosts_for = harness.hosts.provision.registry.hosts_for
 
@@ -179,8 +226,12 @@ def _stopping() -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for where, name, what in (
             (harness.runs.run._HostsRun, "carry_out", started),
-            (harness.campaign.controller.Controller, "run", started),
+            (harness.campaign.controller.Controller, "run", unlocked),
+            (harness.serve.catalogue, "LOOK_AGAIN_S", 0),  # or pages show the files of an earlier case
+            (harness.serve.watching, "FOLLOWED_MAX", 0),
+            (harness.hosts.archive, "build", cache(harness.hosts.archive.build)),
             (harness.campaign.places, "check", started),
+            (harness.cli.campaign, "_check_again", lambda plan, say: None),
             (harness.hosts.provision.registry, "hosts_for", hosts),
             (harness.hosts.provision.registry, "up", started),
             (command.RunRecipe, "run", now_and_then),

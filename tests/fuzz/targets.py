@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 import gzip
 import http.client
+import json
 import os
 import shutil
 import struct
@@ -53,10 +54,10 @@ def _history(box: Box) -> str:
     return box.write("history.jsonl.gz", by_bytes(rng, packed) if rng.randrange(3) == 0 else packed)
 
 
-_GRAMMARS = {".jsonl": "jsonl", ".json": "json"}
+GRAMMARS = {".jsonl": "jsonl", ".json": "json"}
 
 
-def _run(box: Box, *names: str) -> str:
+def run_folder(box: Box, *names: str) -> str:
     """A run's folder with one file mutated (or two)."""
     rng = box.rng
     source = box.corpus.run if rng.randrange(30) == 0 else box.corpus.small
@@ -66,7 +67,7 @@ def _run(box: Box, *names: str) -> str:
         if rng.randrange(60) == 0:
             (box.folder / folder / name).unlink(missing_ok=True)
             continue
-        data = box.changed(path.read_bytes() if path.exists() else b"", _GRAMMARS.get(path.suffix, "text"))
+        data = box.changed(path.read_bytes() if path.exists() else b"", GRAMMARS.get(path.suffix, "text"))
         if path.name == "journal.jsonl" and rng.randrange(4):
             data = _chained(data)
         box.write(f"{folder}/{name}", data)
@@ -97,14 +98,14 @@ def _report(box: Box) -> list[str]:
         "schedule.json",
         "simulated.json",
     )
-    path = _history(box) if box.rng.randrange(2) else _run(box, *names)
+    path = _history(box) if box.rng.randrange(2) else run_folder(box, *names)
     return ["report", "--out", "out.html", *box.options({"--json": None}, 1), path]
 
 
 def _export(box: Box) -> list[str]:
     form = box.rng.choice(("edn", "perfetto", "shiviz"))
     names = ("history.jsonl", "n1/journal.jsonl", "n3/journal.jsonl", "results.json")
-    path = _run(box, *names) if form == "shiviz" or box.rng.randrange(3) == 0 else _history(box)
+    path = run_folder(box, *names) if form == "shiviz" or box.rng.randrange(3) == 0 else _history(box)
     more = box.options({"--since": ["1", "0"], "--until": ["4", "99"]}, 2) if form == "shiviz" else []
     return ["export", "--to", form, *more, *(["--out", "out"] if box.rng.randrange(3) else []), path]
 
@@ -117,22 +118,23 @@ def _replay(box: Box) -> list[str]:
             "--step": None, "--whole": None, "--from": ["1s", "line:3", "0"], "--until": ["2s", "line:9", "2.5"],
         }  # fmt: skip
         words += ["--server", box.rng.choice(("n1", "n2", box.word())), *box.options(known, 3)]
-    return ["replay", *words, _run(box, *names)]
+    return ["replay", *words, run_folder(box, *names)]
 
 
 # ---- schedules and simulated runs ------------------------------------------------------------------------------------
 
 
-def _schedule(box: Box) -> str:
+def schedule(box: Box) -> str:
     """A mutated schedule alone, or a run's folder in which its inputs are mutated."""
     if box.rng.randrange(2):
-        return _run(box, "schedule.json", "simulated.json", "results.json", "plan.toml")
+        return run_folder(box, "schedule.json", "simulated.json", "results.json", "plan.toml")
     known = [
         *sorted((HERE / "bugs").glob("*.json")),
         box.corpus.run / "schedule.json",
         HERE / "compat/v0_1/every-kind.json",
     ]
-    return box.write("schedule.json", box.changed(box.rng.choice(known).read_bytes(), "json"))
+    found = json.loads(box.rng.choice(known).read_bytes())  # a bug's case has the schedule inside
+    return box.write("schedule.json", box.changed(json.dumps(found.get("schedule", found), indent=1).encode(), "json"))
 
 
 _SIMULATE: dict[str, list[str] | None] = {
@@ -149,7 +151,7 @@ def _simulate(box: Box) -> list[str]:
     return [
         "simulate",
         "--schedule",
-        _schedule(box),
+        schedule(box),
         *(["--seed", "3"] if box.rng.randrange(4) else box.options(_SIMULATE, 2)),
     ]
 
@@ -159,27 +161,30 @@ def _shrink(box: Box) -> list[str]:
         "--promise": ["unique-leader", "epochs"], "--bug": ["none", "half-quorum"], "--budget": ["1s", "10m"],
         "--runs": ["3"], "--jobs": ["1"], "--json": None, "--quiet": None,
     }  # fmt: skip
-    return ["shrink", _schedule(box), *box.options(known, 3)]
+    return ["shrink", schedule(box), *box.options(known, 3)]
 
 
 # ---- plans -----------------------------------------------------------------------------------------------------------
 
 
-def _plan(box: Box) -> str:
+def plan(box: Box) -> str:
     text = box.rng.choice(
         [(box.corpus.run / "plan.toml").read_bytes(), (HERE / "compat/v0_1/run.toml").read_bytes(), _PLAN]
     )
-    return box.write("plan.toml", box.changed(_toml_changed(box.rng, text), "text"))
+    box.write("schedule.json", (box.corpus.run / "schedule.json").read_bytes())
+    box.write("ssh_config", SSH_CONFIG)
+    text = toml_changed(box.rng, text)
+    return box.write("plan.toml", box.changed(text, "text") if box.rng.randrange(2) else text)
 
 
 _PLAN = b"""
 name = "night"
 seed = 7
-system = "onethrone"
 [system.onethrone]
 tick_ms = 200
 [hosts]
 names = ["n1", "n2", "n3", "n4", "n5"]
+allowed = ["n1", "n2", "n3", "n4", "n5"]
 ssh_config = "ssh_config"
 network = "10.0.0.0/8"
 addresses = { n1 = "10.0.0.1", n2 = "10.0.0.2" }
@@ -202,7 +207,7 @@ convergence_s = 9.0
 """
 
 
-def _toml_changed(rng: Random, text: bytes) -> bytes:
+def toml_changed(rng: Random, text: bytes) -> bytes:
     """Values of keys replaced."""
     lines = text.splitlines(keepends=True)
     for _ in range(rng.choice((0, 1, 1, 3))):
@@ -222,16 +227,17 @@ def _toml_changed(rng: Random, text: bytes) -> bytes:
 _RUN: dict[str, list[str] | None] = {
     "--hosts": ["lab:3", "lab:5", "n1,n2,n3"], "--time-limit": ["60s", "31s"], "--seed": ["7"], "--kinds": ["kill,pause", "partition"],
     "--name": ["a"], "--system": ["onethrone", "zookeeper"], "--bug": ["none", "half-quorum"], "--lease": ["30s"],
-    "--ssh": ["paramiko", "openssh"], "--json": None, "--quiet": None,
+    "--ssh": ["paramiko", "openssh"], "--json": None, "--quiet": None, "--dry-run": None, "--max-down": ["1"],
+    "--never": ["n1"], "--set": ["tick_ms=100"], "--allow-host-clock": None, "--yes-i-own-these-hosts": None,
 }  # fmt: skip
 
 
 def _run_command(box: Box) -> list[str]:
     which = box.rng.randrange(5)
     if which < 2:
-        words = ["--plan", _plan(box)]
+        words = ["--plan", plan(box)]
     elif which < 4:
-        words = ["--schedule", _schedule(box), *(["--hosts", "lab:5"] if box.rng.randrange(2) else [])]
+        words = ["--schedule", schedule(box), *(["--hosts", "lab:5"] if box.rng.randrange(2) else [])]
     else:
         words = []
     return ["run", *words, *box.options(_RUN, 2 if words else 5)]
@@ -247,7 +253,7 @@ def _campaign_text(box: Box) -> bytes:
     ])  # fmt: skip
     if rng.randrange(2):
         text = text.replace(b"# ", b"").replace(b"#", b"")
-    return box.changed(_toml_changed(rng, text), "text")
+    return box.changed(toml_changed(rng, text), "text")
 
 
 def _campaign(box: Box) -> list[str]:
@@ -262,7 +268,7 @@ def _campaign(box: Box) -> list[str]:
         box.write(f"campaign/{name}", (box.corpus.campaign / name).read_bytes())
     name = box.rng.choice(("campaign.jsonl", "campaign.jsonl", "campaign.jsonl", "campaign.toml"))
     data = _campaign_text(box) if name == "campaign.toml" else (box.corpus.campaign / name).read_bytes()
-    box.write(f"campaign/{name}", box.changed(data, _GRAMMARS.get(Path(name).suffix, "text")))
+    box.write(f"campaign/{name}", box.changed(data, GRAMMARS.get(Path(name).suffix, "text")))
     return ["campaign", "--resume", "campaign", *box.options({"--for": ["1h"], "--json": None, "--quiet": None}, 2)]
 
 
@@ -286,24 +292,27 @@ def _serve(box: Box) -> list[str]:
     served, rng = box.corpus.served, box.rng
     shutil.rmtree(served / "a", ignore_errors=True)
     (served / "a").mkdir()
-    run = _run(box, "results.json", "plan.toml", "history.jsonl", "schedule.json", "simulated.json")
+    run = run_folder(box, "results.json", "plan.toml", "history.jsonl", "schedule.json", "simulated.json")
+    if live := rng.randrange(2):
+        box.write(f"{run}/history.jsonl", box.changed(rng.choice(box.corpus.histories).read_bytes(), "jsonl"))
     os.rename(box.folder / run, served / "a" / "20260101T000000Z")
     campaign = box.copy(box.corpus.campaign, "campaign")
     name = rng.choice(("campaign.jsonl", "campaign.toml", "summary.json"))
     data = (box.corpus.campaign / name).read_bytes()
-    box.write(f"{campaign}/{name}", box.changed(data, _GRAMMARS.get(Path(name).suffix, "text")))
+    box.write(f"{campaign}/{name}", box.changed(data, GRAMMARS.get(Path(name).suffix, "text")))
     os.rename(box.folder / campaign, served / "a" / "20260101T000001Z")
-    if rng.randrange(3) == 0:
+    if live or rng.randrange(3) == 0:
         (served / "a/20260101T000000Z/results.json").unlink(missing_ok=True)
         (served / "current").unlink(missing_ok=True)
         (served / "current").symlink_to("a/20260101T000000Z")
     asked = [
         "/",
-        "/a/",
-        "/a/20260101T000000Z/",
-        "/a/20260101T000001Z/",
+        "/r/a/",
+        "/r/a/20260101T000000Z/",
+        "/r/a/20260101T000001Z/",
         "/live/a/20260101T000000Z",
         "/?q=x&page=2&sort=seed",
+        "/nights",
     ]
     asked += [asked[rng.randrange(5)].rstrip("/") + "/" + by_bytes(rng, b"history.jsonl?part=1").decode("latin-1")]
     return asked
@@ -362,7 +371,7 @@ def _node(box: Box) -> list[str]:
     if name.endswith("txnlog"):
         path.write_bytes(_log_changed(rng, path.read_bytes()))
     elif name == "zoo.cfg" and rng.randrange(2):
-        path.write_bytes(_toml_changed(rng, path.read_bytes()))
+        path.write_bytes(toml_changed(rng, path.read_bytes()))
     else:
         path.write_bytes(box.changed(path.read_bytes(), "text"))
     known: dict[str, list[str] | None] = {"--bug": ["half-quorum"], "--events": ["events"], "--journal": ["journal"]}

@@ -4,8 +4,20 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.fuzz.commands import cases
-from tests.fuzz.targets import TARGETS
+import click
+
+from harness.cli.onethrone import onethrone
+from tests.fuzz.commands import TARGETS, cases
+from tests.fuzz.tool_targets import GROUPS
+
+
+def test_every_command_has_a_target() -> None:
+    context = click.Context(onethrone)
+    for name in onethrone.list_commands(context):
+        assert name in TARGETS
+        command = onethrone.get_command(context, name)
+        if isinstance(command, click.Group):
+            assert set(command.commands) == set(GROUPS[name])
 
 
 def test_mutated_input_of_every_command_is_refused_in_words_or_right(tmp_path: Path) -> None:

@@ -1,0 +1,69 @@
+"""Valid inputs that commands save and read again: a measurement, a bisection, an exploration, a night."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import msgspec
+
+from harness.campaign import figures
+from harness.explore.ensemble import Ensembles, ExplorationBounds
+from harness.explore.search import Exploration
+from harness.plan.hosts import HostsPlan
+from harness.plan.schema import Plan
+from harness.runs.bisect.bisection import Bisection, ReleaseRun, TriedRelease
+from harness.runs.failover import schedules
+from harness.runs.failover.measuring import FailoverPlan, Measurement, Target
+from harness.simulator.run import simulate
+from harness.watch.progress import Progress
+from node.protocol.server import Server
+
+RELEASES = ("0.3.11", "0.3.12", "0.3.13")
+MEASURED = "runs/1-onethrone/20260101T000000Z"
+"""The only run of the measurement."""
+OUTCOME = "runs/h00002/outcome.json"
+SUM = ".report/sum.json"
+
+_PLAN = Plan(name="1-onethrone", hosts=HostsPlan(make="lab:3"))
+
+
+def prepare(folder: Path, run: Path, night: Path) -> None:
+    """Makes them in `folder`, from the folders of a run and of a campaign."""
+    _measurement(folder / "failover")
+    _bisection(folder / "bisect", run)
+    Exploration(Ensembles(ExplorationBounds(2, 0, 0, 1, 0), Server, "")).save(folder / "exploration")
+    for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
+        (folder / "night" / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(night / name, folder / "night" / name)
+    figures.read(folder / "night")  # it saves SUM
+
+
+def _measurement(folder: Path) -> None:
+    run = folder / MEASURED
+    run.mkdir(parents=True)
+    simulate(1, servers=3, schedule=schedules.run_of(_PLAN, {"kill": 2}, 1)[1], keep=run)
+    for host in run.glob("n?"):
+        shutil.rmtree(host)
+    Measurement(folder, FailoverPlan((Target("onethrone", _PLAN),), ("kill",), 2, "today"), Progress(quiet=True))
+
+
+def _bisection(folder: Path, run: Path) -> None:
+    folder.mkdir()
+    shutil.copy(run / "schedule.json", folder)
+    nemesis = msgspec.structs.replace(_PLAN.nemesis, schedule="schedule.json")
+    (folder / "plan.toml").write_text(_PLAN.replace(system="pysyncobj", nemesis=nemesis).to_toml())
+    found = Bisection(
+        onethrone="0.2.0",
+        began="today",
+        source="run",
+        system="pysyncobj",
+        promise="unique-leader",
+        hosts="lab:3",
+        asked=1,
+        releases=[
+            TriedRelease(name, [ReleaseRun("broken" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
+            for name in RELEASES
+        ],
+    )
+    (folder / "bisect.json").write_bytes(msgspec.json.encode(found))

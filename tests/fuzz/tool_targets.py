@@ -1,0 +1,254 @@
+"""More of what is fuzzed: the commands that measure, search, compare and pack runs, and those that manage hosts."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import zipfile
+from functools import partial
+from pathlib import Path
+
+from harness.systems import registry
+from tests.fuzz.box import HERE, SSH_CONFIG, Box
+from tests.fuzz.mutations import by_bytes
+from tests.fuzz.saved import MEASURED, OUTCOME, SUM
+from tests.fuzz.targets import GRAMMARS, Target, onethrone, plan, run_folder, schedule, toml_changed
+
+Options = dict[str, list[str] | None]
+
+_OUTPUT: Options = {"--json": None, "--quiet": None}
+_ON_HOSTS: Options = {
+    "--hosts": ["lab:3", "lab:5", "n1,n2,n3", "containers:3@trixie+zookeeper"],
+    "--system": ["onethrone", "etcd", "nats@2.12.3", "pysyncobj", "zookeeper,n3=onethrone", "etcd/election_ms=500"],
+    "--yes-i-own-these-hosts": None,
+    **_OUTPUT,
+}
+
+
+def _changed(box: Box, data: bytes, suffix: str) -> bytes:
+    if suffix == ".toml" and box.rng.randrange(2):
+        return toml_changed(box.rng, data)
+    return box.changed(data, GRAMMARS.get(suffix, "text"))
+
+
+def _saved(box: Box, what: str, *names: str) -> str:
+    """A copy of a saved folder, in which one of these files is mutated or missing."""
+    folder = box.copy(box.corpus.saved / what, f"results/{what}/saved")
+    path = Path(folder, box.rng.choice(names))
+    if box.rng.randrange(40):
+        box.write(str(path), _changed(box, path.read_bytes(), path.suffix))
+    else:
+        path.unlink()
+    return folder
+
+
+def _setting(box: Box) -> tuple[str, str]:
+    """A system, and one of its settings with any value."""
+    system = box.rng.choice(registry.names())
+    key = box.rng.choice(registry.load(system).Settings.__struct_fields__ or ("none",))
+    return system, f"{key}={box.word() if box.rng.randrange(20) else '[' * 3000}"
+
+
+# ---- measurements and searches ---------------------------------------------------------------------------------------
+
+
+def _explore(box: Box) -> list[str]:
+    known: Options = {"--reorderings": ["0"], "--until": ["1s"], "--memory": ["4G"], **_OUTPUT}
+    if box.rng.randrange(2):
+        data = box.changed((box.corpus.saved / "exploration").read_bytes(), "bytes")
+        return ["explore", "--resume", box.write("saved", data), *box.options(known, 1)]
+    known |= {f"--{name}": ["2", "3"] for name in ("servers", "crashes", "partitions", "epochs", "writes")}
+    return ["explore", *box.options({**known, "--bug": ["half-quorum"], "--resume": []}, 4)]
+
+
+def _failover(box: Box) -> list[str]:
+    known: Options = {"--rounds": ["1", "3"], **_OUTPUT}
+    which = box.rng.randrange(6)
+    if which == 0:
+        return ["failover", "--system", "/".join(_setting(box))]
+    if which == 1:
+        known |= {"--faults": ["kill,one-way", "freeze"], "--baseline": [], "--ssh-config": [], "--resume": None}
+        return ["failover", *box.options(known | _ON_HOSTS, 4)]
+    baseline = (box.corpus.saved / "failover/failover.json").read_bytes()
+    if which == 2:
+        folder, baseline = box.copy(box.corpus.saved / "failover", "results/a/b"), box.changed(baseline, "json")
+    else:
+        names = ("failover.json", "plans/1.toml", f"{MEASURED}/history.jsonl", f"{MEASURED}/results.json")
+        folder = _saved(box, "failover", *names)
+    more = ["--baseline", box.write("baseline.json", baseline)] if which < 4 else []
+    return ["failover", "--resume", folder, *more, *box.options(known, 1)]
+
+
+def _bisect(box: Box) -> list[str]:
+    known: Options = {"--runs": ["1", "2"], **_OUTPUT}
+    if box.rng.randrange(2):
+        folder = _saved(box, "bisect", "bisect.json", "bisect.json", "plan.toml", "schedule.json")
+        return ["bisect", "--resume", folder, *box.rng.choice(([], ["--runs=2"])), *box.options(known, 1)]
+    known |= {"--versions": ["0.3.11..0.3.13"], "--install": ["true {version}"], "--promise": ["votes"]}
+    words = [str(box.corpus.saved / "bisect"), "--promise=epochs"]
+    if box.rng.randrange(2):
+        words = [schedule(box), "--install=true {version}", "--hosts=lab:3", "--promise=epochs"]
+    return ["bisect", *words, "--versions=0.3.11,0.3.13", *box.options(known | _ON_HOSTS, 2)]
+
+
+def _preflight(box: Box) -> list[str]:
+    if box.rng.randrange(2):
+        words = ["--plan", plan(box), "--yes-i-own-these-hosts"]
+    else:
+        system, setting = _setting(box)
+        words = ["--hosts=lab:3", f"--system={system}", f"--set={setting}"]
+    return ["preflight", *words, *box.options({"--cold-start": None, "--ssh-config": [], **_ON_HOSTS}, 1)]
+
+
+def _compare(box: Box) -> list[str]:
+    name = box.rng.choice(("campaign.jsonl", "campaign.jsonl", "campaign.toml", SUM, OUTCOME))
+    nights = [_saved(box, "night", name), str(box.corpus.saved / "night")]
+    if name != SUM:
+        Path(nights[0], SUM).unlink()  # or the outcomes are not read
+    box.rng.shuffle(nights)
+    return ["compare", *nights, *box.options({"--json": None}, 1)]
+
+
+# ---- archives --------------------------------------------------------------------------------------------------------
+
+
+def _pack(box: Box) -> list[str]:
+    if box.rng.randrange(4) == 0:
+        return ["pack", box.word()]
+    folder = run_folder(box, "history.jsonl", "results.json", "SHA256SUMS")
+    box.write(f"{folder}/x{box.word().replace('/', '')[:50]}", b"")
+    return ["pack", folder, *box.rng.choice(([], ["--out=a.zip"], ["--out=none/a.zip"], ["--out="]))]
+
+
+def _unpack(box: Box) -> list[str]:
+    """An archive with a mutated name, list of checksums, or bytes.  `check` unpacks it too."""
+    rng = box.rng
+    which = rng.randrange(4)
+    name = box.word().encode(errors="replace").decode() if which == 0 else "n1/server.log"
+    members = {"history.jsonl": (box.corpus.small / "history.jsonl").read_bytes(), name: b"started"}
+    sums = "".join(f"{hashlib.sha256(data).hexdigest()}  {name}\n" for name, data in members.items()).encode()
+    members["SHA256SUMS"] = box.changed(sums, "text") if which == 1 else sums
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w") as archive:
+        for name, data in members.items():
+            archive.writestr(zipfile.ZipInfo(name), data, zipfile.ZIP_DEFLATED)
+    data = file.getvalue()
+    if which > 1:
+        at = rng.choice((0, archive.start_dir))
+        data = data[:at] + by_bytes(rng, data[at:])
+    path = box.write("run.zip", data) if rng.randrange(10) else box.word()
+    return rng.choice((["check", path], ["unpack", path], ["unpack", path, f"--out={rng.choice(('a/b', '.'))}"]))
+
+
+# ---- described systems -----------------------------------------------------------------------------------------------
+
+_ASKED = rb"""
+name = "thing"
+id = "{host}"
+start = "true {peers}"
+ready = "true"
+ports = [7000]
+detect_s = 1.5
+[peers]
+each = "{id}={address}"
+between = ","
+[ask]
+command = "true"
+every_s = 0.5
+[says]
+leads = '{id} leads (?P<epoch>\S+)'
+follows = ['follows (?P<leader>\w+)']
+looks = 'looks'
+[clients]
+write = "true {value}"
+read = "true"
+read_all = "true"
+not_written = [3]
+port = 7099
+[claims]
+durability = "always"
+convergence = "10s"
+stepping-down = 5
+"""
+_EVENTS = b"""{"started": 4711}
+{"ready": true}
+{"answer": "n1 leads 2", "at_s": 12.3, "took_s": 0.01}
+{"answer": null, "at_s": 13.3, "took_s": 0.01}
+{"answer": "", "at_s": 33.3, "took_s": 0.01}
+{"answer": "follows n2", "at_s": 34.3, "took_s": 0.01}
+{"ended": "it hung"}
+"""
+_SENTINEL_LOG = b"""+monitor master main 10.0.0.1
++new-epoch 1
++vote-for-leader 0000000000000000000000000000000000000001 1
++elected-leader master main 10.0.0.1
+-failover-abort-no-good-slave
++config-update-from sentinel 0000000000000000000000000000000000000002
+"""
+
+
+def _system(box: Box) -> list[str]:
+    rng = box.rng
+    asks = rng.randrange(2)
+    text = _ASKED if asks else (HERE.parent / "examples/redis-sentinel.toml").read_bytes()
+    log = _EVENTS if asks else _SENTINEL_LOG
+    if rng.randrange(3):
+        text = _changed(box, text, ".toml")
+    else:
+        log = box.changed(log, "jsonl")
+    if asks:
+        log = b"".join(b"onethrone> " + line for line in log.splitlines(keepends=True))
+    path = box.write("thing.toml", text)
+    if rng.randrange(4) == 0:
+        registry.load.cache_clear()  # it remembers the file of an earlier case
+        return [*rng.choice((["run", "--dry-run"], ["preflight"], ["failover"])), "--hosts=lab:3", "--system", path]
+    return ["system", "check", path, "--log", box.write("log", log), *box.options(GROUPS["system"]["check"], 1)]
+
+
+# ---- hosts and images ------------------------------------------------------------------------------------------------
+
+_HEAL: Options = {"--hosts": ["n1,n2"], "--ssh": ["openssh"], "--force": None, "--directory": ["/a"], "--json": None}
+_DOWN: Options = {"--dir": ["lab"], "--json": None}
+
+GROUPS: dict[str, dict[str, Options]] = {
+    "hosts": {
+        "check": {"--hosts": ["lab:3", "n1,n2"], "--plan": [], "--ssh-config": []},
+        "clean": {**_HEAL, "--ssh-config": []},
+        "up": {**_DOWN, "--hosts": ["containers:3@trixie+zookeeper", "vms:2"]},
+        "down": _DOWN,
+        "list": {"--json": None},
+    },
+    "lab": {"up": {**_DOWN, "--hosts": ["3"]}, "down": _DOWN, "list": {"--json": None}, "shell": {"--dir": []}},
+    "images": {"build": {"--json": None}, "list": {"--json": None}, "remove": {"--all": None}},
+    "system": {"check": {"--server": ["2", "9"], "--start": ["1s"], "--log": []}},
+}
+"""The options of each sub-command."""
+
+
+def _of_group(group: str, box: Box) -> list[str]:
+    name, known = box.rng.choice(list(GROUPS[group].items()))
+    argument = box.rng.choice((box.word(), f"trixie+{box.word()}", "old"))
+    return [group, name, *box.options(known), *([argument] if name in ("build", "remove", "shell") else [])]
+
+
+def _heal(box: Box) -> list[str]:
+    return ["heal", "-F", box.write("ssh_config", box.changed(SSH_CONFIG, "text")), *box.options(_HEAL)]
+
+
+def _completion(box: Box) -> list[str]:
+    return ["completion", box.rng.choice(("bash", "zsh", "fish", box.word(), box.word()))]
+
+
+TARGETS = {
+    "explore": Target(4, _explore, onethrone),
+    "failover": Target(8, _failover, onethrone),
+    "bisect": Target(6, _bisect, onethrone),
+    "preflight": Target(5, _preflight, onethrone),
+    "compare": Target(5, _compare, onethrone),
+    "pack": Target(1, _pack, onethrone),
+    "unpack": Target(6, _unpack, onethrone),
+    "system": Target(10, _system, onethrone),
+    "heal": Target(3, _heal, onethrone),
+    "completion": Target(1, _completion, onethrone),
+    **{group: Target(2, partial(_of_group, group), onethrone) for group in ("hosts", "lab", "images")},
+}
