@@ -2,7 +2,7 @@
 
 When did the failure become inevitable (`turning_point`), and what went differently in the nearest run that passes
 (`passing_run`)?  The answers go into the run's folder and its report (`harness.results.explained`).  They take about
-150 runs, so some seconds, on as many cores as there are.
+150 runs, so some seconds, on as many cores as there are.  A run of more than `STEPS_MAX` steps is not explained.
 """
 
 from __future__ import annotations
@@ -21,11 +21,23 @@ from harness.simulator.branching import RunRecipe
 from harness.simulator.simulated_run import SimulatedRun
 from harness.simulator.sweep import make_pool
 
+STEPS_MAX = 100_000
+"""Maximum number of steps of the protocol cores in a run that is explained.  Steps are the same on every machine.
+
+A server that retries without a pause makes a run so large that repeating it took over 10 minutes and 1.5 GB.
+"""
+
 
 def explain_if_possible(
     recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, say: Callable[[str], None], promise: str = ""
 ) -> Explained | None:
     """The same as `explain`; None, and why is said, where that fails: a verdict is worth more than its explanation."""
+    if run.steps > STEPS_MAX:
+        say(
+            f"onethrone: {folder}: the run is too large to explain ({run.steps:,} steps; the limit is {STEPS_MAX:,}). "
+            "The report has no turning point and no comparison with a passing run."
+        )
+        return None
     try:
         return explain(recipe, run, folder, jobs, promise)
     except (HarnessError, OSError, BrokenExecutor) as error:

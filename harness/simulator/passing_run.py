@@ -82,7 +82,11 @@ def first_difference(ops: Iterable[Op], others: Iterable[Op], passing: str) -> F
 
 def _by_server(ops: Iterable[Op]) -> dict[str, list[Op]]:
     found: dict[str, list[Op]] = {}
+    ending = False
     for op in ops:
+        ending = ending or (op.f == "phase" and op.value["phase"] == "end")
+        if ending and op.f == "stopped" and op.value.get("code") == 0:
+            continue  # the teardown stops every server, which explains nothing
         if isinstance(op.process, str) and op.f in ("state", "started", "stopped"):
             found.setdefault(op.process, []).append(op)
     return found
@@ -98,4 +102,4 @@ def _does(op: Op) -> tuple[Any, ...]:
 
 
 def _words(op: Op | None) -> str:
-    return "it reports nothing more" if op is None else f"{in_words(op)}, at {op.time / 1e9:.3f} s"
+    return "it stays as it is until the run ends" if op is None else f"{in_words(op)}, at {op.time / 1e9:.3f} s"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from checker.history import Op
 from harness import HarnessError
 from harness.cli.simulate import simulate_command
 from harness.results import explained
-from harness.simulator import passing_run, turning_point
+from harness.simulator import explain, passing_run, turning_point
 from harness.simulator.branching import RunRecipe, continued
 from harness.simulator.clock import SECOND
 from harness.simulator.knobs import Knobs
@@ -106,6 +107,7 @@ def test_the_nearest_passing_run_is_that_without_the_fault_that_matters() -> Non
     assert difference.op is not None
     assert run.ops[difference.op].f == "stopped"
     assert difference.here.startswith(f"{difference.server} stops, at 4.")
+    assert difference.other_op is None  # not the stop at the teardown
 
 
 def reports(*said: tuple[int, str, str]) -> list[Op]:
@@ -128,7 +130,7 @@ def test_the_difference_that_came_first_is_told_and_may_be_silence() -> None:
     found = passing_run.first_difference(here, there, "without f3")
     assert found is not None
     assert (found.server, found.at, found.op, found.other_op) == ("n2", 5, None, 2)
-    assert found.here == "it reports nothing more"
+    assert found.here == "it stays as it is until the run ends"
 
 
 # ---- the file --------------------------------------------------------------------------------------------------------
@@ -138,6 +140,14 @@ def test_a_damaged_explanation_is_as_good_as_none(tmp_path: Path) -> None:
     assert explained.read(tmp_path) is None
     (tmp_path / explained.EXPLAINED).write_text(json.dumps({"turning_point": 3}))
     assert explained.read(tmp_path) is None
+
+
+def test_a_run_of_too_many_steps_is_not_repeated_and_says_so(tmp_path: Path) -> None:
+    run = replace(RECIPE.run(), steps=explain.STEPS_MAX + 1)
+    said: list[str] = []
+    assert explain.explain_if_possible(RECIPE, run, tmp_path, 1, said.append) is None
+    assert "too large to explain (100,001 steps" in said[0]
+    assert not list(tmp_path.iterdir())
 
 
 def test_a_failure_that_cannot_be_explained_keeps_its_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
