@@ -24,7 +24,8 @@ from harness.campaign.tally import Counted, Group
 from harness.campaign.verdict import CampaignVerdict, decide
 from harness.report.columns import visible
 from harness.report.document import Document
-from harness.report.page import headline, lasting, short
+from harness.report.page import headline, short
+from harness.report.times import lasting
 from harness.results import files, version
 from harness.results.rerun import rerun_command
 from harness.simulator import marks

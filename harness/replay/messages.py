@@ -140,7 +140,8 @@ def exchange(run: Path) -> Exchange:
     if size > JOURNALS_BYTES_MAX:
         raise UsageError(
             f"{run}: the journals have {size // 1_000_000} MB, too many to be repeated for their messages",
-            remedy=f"At most {JOURNALS_BYTES_MAX // 1_000_000} MB are; onethrone replay RUN --server HOST reads any.",
+            remedy=f"The limit is {JOURNALS_BYTES_MAX // 1_000_000} MB. "
+            "To read one journal of any size, use onethrone replay RUN --server HOST.",
         )
     history, ensemble, states, complete, _ = recorded(run)
     if history is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from checker.counted import counted
@@ -29,6 +29,19 @@ PROMISES = {
     "stepping-down": "A leader that lost its quorum stops leading within its bound.",
     "partial-connectivity": "Reported, not judged: how long partly connected majorities went without a leader.",
 }
+
+MEANS = {
+    "unique-leader": "two leaders in one epoch",
+    "epochs": "a server's epochs out of order",
+    "votes": "a vote granted twice or forgotten",
+    "stored": "an epoch or a vote missing from disk",
+    "leader-history": "a leader with an outdated history",
+    "durability": "lost or phantom writes",
+    "evidence": "a leader without a quorum",
+    "convergence": "a healthy majority without a common leader",
+    "stepping-down": "a leader that outlasted its quorum",
+}
+"""What it means that a promise is broken, for the title."""
 
 SPANS = {
     "convergence": ("no common leader", "{who} are a healthy majority without a common leader from here on"),
@@ -142,7 +155,8 @@ def broken(violations: list[dict[str, Any]], promises: list[dict[str, Any]]) -> 
             name, {"promise": name, "says": promise["says"], "all": promise["violations"], "violations": []}
         )
         group["violations"].append(violation)
-    for group in groups.values():
+    for name, group in groups.items():
+        group["means"] = MEANS.get(name, "")
         group["all"] = max(group["all"], len(group["violations"]))
     return list(groups.values())
 
@@ -156,6 +170,7 @@ def _named(fault: Any, faults: dict[str, FaultRow]) -> dict[str, Any]:
         "id": visible(name),
         "kind": visible(known.kind if known else str(named.get("f") or "")),
         "hosts": [visible(host) for host in (known.hosts if known else texts(named.get("hosts")))][:NAMED_MAX],
+        "cut_off": visible(known.cut_off()) if known else "",
         "known": known is not None,
         "surely": named.get("surely", True) is not False,
     }
@@ -164,11 +179,12 @@ def _named(fault: Any, faults: dict[str, FaultRow]) -> dict[str, Any]:
 # ---- what led there ------------------------------------------------------------------------------------------------
 
 
-def led_to(violation: Mapping[str, Any], reigns: Iterable[Reign], faults: Iterable[FaultRow]) -> list[dict[str, Any]]:
+def led_to(violation: Mapping[str, Any], reigns: Sequence[Reign], faults: Iterable[FaultRow]) -> list[dict[str, Any]]:
     """The last events before a violation: who was established, who led no more, which faults came and went.
 
     Of a violation with a span the list also has the events within it, and marks its beginning, the end of the bound,
     and its end (`mark`).  In order; `at` is in nanoseconds, `fault` the id of the fault or None.
+    Of lost values it has the events around the first one's commit.
     """
     if violation["time"] is None:
         return []
@@ -189,8 +205,14 @@ def led_to(violation: Mapping[str, Any], reigns: Iterable[Reign], faults: Iterab
         if fault.happened:
             sure = "" if fault.outcome == "verified" else ", not verified"
             tell(fault.asked if fault.began is None else fault.began, f"begins{sure}: {fault.says()}", fault.id)
-            tell(fault.undone, f"is over: {fault.kind}", fault.id)
+            tell(fault.undone, f"is over: {fault.name()}", fault.id)
     events.sort(key=lambda row: row["at"])
+    if (committed := violation["committed"]) is not None:
+        place = sum(row["at"] <= committed for row in events)
+        events[:] = events[max(0, place - LED_MAX // 2) : place + LED_MAX]
+        tell(committed, "the first lost value is committed", mark=True)
+        tell(end, "the final read does not return it", mark=True)
+        return sorted(events, key=lambda row: row["at"])
     if since is None:
         return events[-LED_MAX:]
     within = [row for row in events if row["at"] > since]
@@ -201,5 +223,18 @@ def led_to(violation: Mapping[str, Any], reigns: Iterable[Reign], faults: Iterab
     tell(violation["time"], f"the bound of {(violation['time'] - since) / 1e9:.3g} s runs out", mark=True)
     if len(within) > LED_MAX:
         tell(within[LED_MAX]["at"], f"{counted(len(within) - LED_MAX, 'more event')} from here on", mark=True)
-    tell(end, f"this ends, after {(end - since) / 1e9:.3g} s", mark=True)
+    tell(end, f"after {(end - since) / 1e9:.3g} s, {_ending(violation, reigns)}", mark=True)
     return sorted(shown + events, key=lambda row: row["at"])
+
+
+def _ending(violation: Mapping[str, Any], reigns: Sequence[Reign]) -> str:
+    """How the span of a violation ends.  That is often no recovery: the faults changed, or the run was over."""
+    if violation["promise"] == "convergence":
+        if "until they had one" in violation["message"]:
+            return "they have a common leader"
+        return "they still have no common leader; the measurement stops because the majority changes or the run ends"
+    for reign in reigns:
+        lasts = reign.until is None or reign.until > violation["until"]
+        if lasts and reign.host in violation["servers"] and reign.since <= violation["time"]:
+            return f"{reign.host} is still leading when the measurement stops"
+    return "the measurement stops"

@@ -31,6 +31,7 @@ from harness.report.broken import (
     sentence,
     violations_of,
 )
+from harness.report.causes import Causes
 from harness.report.clients import ClientRows
 from harness.report.columns import Strings, compact, mapping, pretty, stat, texts, visible, words
 from harness.report.exchanged import exchanged, undelivered
@@ -153,6 +154,8 @@ def build(history: Path, verdict: Judged) -> dict[str, Any]:
     run = _run(found)
     promises = [promise(result, run["why"]) for result in results]
     violations = violations_of(judged, proofs, {f.id: f for f in faults})
+    causes = Causes(found.lanes, found.faults.faults, found.proofs, found.end)
+    violations = [violation | causes.of(violation) for violation in violations]
     folder = history if history.is_dir() else history.parent if history.name in NAMES else None
     spans = [_span(v) for v in violations if v["time"] is not None]
     names = [host["name"] for host in hosts]
@@ -160,7 +163,7 @@ def build(history: Path, verdict: Judged) -> dict[str, Any]:
     if messages.found is not None:
         for violation in violations[:UNDELIVERED_OF_MAX]:
             if violation["since"] is not None:
-                violation["undelivered"] = undelivered(messages.found, _span(violation))
+                violation["undelivered"] = undelivered(messages.found, _span(violation), violation["who"])
     return {
         "run": run,
         "verdict": sentence(verdict),
@@ -223,7 +226,7 @@ def _story(folder: Path | None) -> str:
 def _walk(folder: Path | None, violations: list[dict[str, Any]]) -> str:
     """The command that walks through the inputs of a server that broke the promise, up to then."""
     for violation in violations:
-        for server in violation["servers"]:
+        for server in violation["who"]:
             if folder is not None and violation["time"] is not None and (folder / server / "journal.jsonl").exists():
                 until = f"{violation['time'] / 1e9 + 0.001:.3f}s"
                 return shlex.join(["onethrone", "replay", str(folder), "--server", server, "--until", until, "--step"])

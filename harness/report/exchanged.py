@@ -11,6 +11,7 @@ hosts by their places, `k` the place of what it says in `said`: [kind, text, lab
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -66,14 +67,15 @@ def exchanged(folder: Path | None, hosts: list[str], violations: list[Span]) -> 
     return Exchanged(columns(found, hosts, chosen), notes, found)
 
 
-def undelivered(found: Exchange, span: Span) -> dict[str, Any]:
-    """What did not get through from the beginning to the end of a span.
+def undelivered(found: Exchange, span: Span, who: Collection[str] = ()) -> dict[str, Any]:
+    """What did not get through from the beginning to the end of a span, from or to the servers `who` (or any).
 
     `sent`, `lost` and `refused` count messages, those of them that never arrived, and dials that failed.  `rows` have
     the same kind of loss on the same link together: elections first, then the most frequent; at most UNDELIVERED_MAX.
     """
     since, until = span
-    sent = [message for message in found.within(since, until) if message.sent_ns >= since]
+    hosts = set(who or found.hosts)
+    sent = [m for m in found.within(since, until) if m.sent_ns >= since and hosts & {m.sender, m.receiver}]
     rows: dict[tuple[bool, str, str, str], list[int]] = {}
     for message in sent:
         if message.received_ns is None:
@@ -81,7 +83,7 @@ def undelivered(found: Exchange, span: Span) -> dict[str, Any]:
             rows.setdefault(key, []).append(message.sent_ns)
     lost = sum(map(len, rows.values()))
     for refusal in found.refusals:
-        if since <= refusal.at_ns <= until:
+        if since <= refusal.at_ns <= until and hosts & {refusal.sender, refusal.receiver}:
             what = f"connection to its {refusal.port} port: {refusal.reason}"
             rows.setdefault((False, what, refusal.sender, refusal.receiver), []).append(refusal.at_ns)
     order = sorted(rows.items(), key=lambda row: (row[0][0], -len(row[1]), row[0]))
@@ -106,7 +108,7 @@ def undelivered(found: Exchange, span: Span) -> dict[str, Any]:
 
 def _plainly(error: str, folder: Path) -> str:
     """Without the folder's path, which means nothing in another place."""
-    text = error.replace(f"{folder}: ", "")
+    text = error.replace(f"{folder}: ", "").replace("\n  ", ". ")
     return text[:1].upper() + text[1:]
 
 

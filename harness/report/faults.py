@@ -12,7 +12,7 @@ from typing import Any
 from checker.history import Op
 from harness.report.columns import compact, mapping, stat, texts, visible
 from nemesis.faults import KINDS
-from nemesis.wording import after_event
+from nemesis.wording import after_event, listed
 
 _KNOWN = {
     "fault", "step", "hosts", "effects", "evidence", "began", "done", "time", "grudge", "links", "in_place_ms",
@@ -38,6 +38,9 @@ class FaultRow:
     links: dict[str, list[str]] = field(default_factory=dict)
     aim: str = ""
     """Shape and targets, in words: `isolate of n4 (leader)`."""
+    change: str = ""
+    """What happens to a clock: `jump`."""
+    targets: list[str] = field(default_factory=list)
     params: str = ""
     asked: int | None = None
     began: int | None = None
@@ -69,11 +72,32 @@ class FaultRow:
         start = next((t for t in (self.asked, self.began, self.undo_asked, self.undone) if t is not None), 0)
         return start, end if self.undone is None else self.undone
 
+    def cut_off(self) -> str:
+        """`n3 is cut off from n1 and n2`, if the fault cuts all links between two sides and no others; or else ""."""
+        cut = {(host, peer) for host, peers in self.links.items() for peer in peers}
+        if self.group != "cut" or not cut:
+            return ""
+        many = max(self.links.values(), key=len)
+        few = self.links.get(many[0], [])
+        if cut != {link for a in few for b in many for link in ((a, b), (b, a))}:
+            return ""
+        return f"{listed(few)} {'is' if len(few) == 1 else 'are'} cut off from {listed(many)}"
+
+    def briefly(self) -> str:
+        """`kill of n1`, `clock jump of n2`, or `partition: n3 is cut off from n1 and n2`."""
+        return f"{self.kind}: {self.cut_off()}" if self.cut_off() else self.name()
+
+    def name(self) -> str:
+        """The kind of fault and its targets."""
+        return f"{self.kind} {self.change}".strip() + (f" of {listed(self.targets)}" if self.targets else "")
+
     def says(self) -> str:
-        """The fault in one line: `partition isolate of n4 (leader): n1 hears nothing from n4, ...`."""
+        """The fault in one line: `partition isolate of n4 (leader): n4 is cut off from n1 and n2`."""
         how = "hears nothing from" if self.group == "cut" else "hears badly from"
         links = [f"{host} {how} {' '.join(peers)}" for host, peers in self.links.items() if peers]
-        words = f"{self.kind} {self.aim}".strip()
+        words = " ".join(filter(None, (self.kind, self.change, self.aim)))
+        if self.cut_off():
+            return f"{words}: {self.cut_off()}"
         if len(links) > LINKS_NAMED_MAX:
             return (
                 f"{words}: {sum(map(len, self.links.values()))} links {'cut' if self.group == 'cut' else 'disturbed'}"
@@ -123,10 +147,11 @@ class Faults:
         if isinstance(links, dict):
             fault.links = {str(k): texts(v) for k, v in links.items()}
         targets = texts(value.get("targets")) or fault.hosts
+        fault.targets, fault.change = targets, str(value.get("change") or fault.change)
         shape, reason = value.get("shape"), value.get("reason")
         fault.aim = " ".join(
             [*([str(shape)] if isinstance(shape, str) else []), *(["of", *targets] if targets else [])]
-            + ([f"({reason})"] if isinstance(reason, str) and reason else [])
+            + ([f"({_chosen(reason)})"] if isinstance(reason, str) and reason else [])
         )
         params = {k: v for k, v in value.items() if k not in _KNOWN and k not in ("targets", "shape", "reason")}
         fault.params = ", ".join(" ".join(stat(k, v)) for k, v in params.items() if v is not None)
@@ -157,6 +182,12 @@ class Faults:
             fault.undo_asked = op.time if fault.undo_asked is None else fault.undo_asked
         elif op.type == "ok":
             fault.undone = op.time
+
+
+def _chosen(reason: str) -> str:
+    """Why the targets were chosen.  The history has `leader`, or `leader (why it hit another server)`."""
+    word, _, why_not = reason.partition(" (")
+    return f'aimed at "{word}", but {why_not.removesuffix(")")}' if why_not else word
 
 
 def _by_host(evidence: Any) -> list[tuple[str, str]]:

@@ -11,6 +11,7 @@ reigns of different servers in the same epoch are what the first promise forbids
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -20,6 +21,7 @@ from harness.report.columns import Strings, column, compact, mapping, whole
 
 DOWN, STARTING = 0, 1
 _ROLES = {"LOOKING": 2, "FOLLOWING": 3, "LEADING": 4, "OBSERVING": 5}
+_NAMES = {DOWN: "down", STARTING: "starting"} | {number: role for role, number in _ROLES.items()}
 _PHASES = {"election": 0, "discovery": 10, "synchronization": 20, "broadcast": 30}
 _UNTOLD = 40
 """The phase of a system that does not report it."""
@@ -44,6 +46,14 @@ class ServerTransition(NamedTuple):
     reason: int
     evidence: int
     error: int
+
+    @property
+    def role(self) -> str:
+        return _NAMES[self.state % 10]
+
+    def follows(self, epoch: int) -> bool:
+        """Whether the server is a follower in broadcast and in this epoch, as far as it reports them."""
+        return self.role == "FOLLOWING" and self.state >= _PHASES["broadcast"] and self.epoch in (epoch, -1)
 
 
 @dataclass
@@ -139,6 +149,15 @@ class Lane:
                 kept.append(t)
         self.transitions = kept
 
+    def at(self, time: int) -> ServerTransition | None:
+        """The last transition of the finished lane up to `time`."""
+        place = bisect_right(self.transitions, time, key=lambda t: t.time)
+        return self.transitions[place - 1] if place else None
+
+    def reason(self, transition: ServerTransition) -> str:
+        """The server's own words; "" if there are none, or there was no room for them."""
+        return self._strings.texts[transition.reason] if transition.reason > 0 else ""
+
     def reigns(self) -> list[Reign]:
         """Of the finished lane, in order; `until` is None for one that lasts."""
         reigns: list[Reign] = []
@@ -152,7 +171,7 @@ class Lane:
                 elected, votes = t.time, _names(shown.get("votes"))
             if reign is not None and not (t.state >= ESTABLISHED and t.epoch == reign.epoch):
                 reign.until = t.time
-                reign.ended_by = self._strings.texts[t.reason] if t.reason > 0 else ""
+                reign.ended_by = self.reason(t)
                 reign = None
             if t.state >= ESTABLISHED:
                 if reign is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from datetime import datetime
 from functools import cache
@@ -17,6 +18,7 @@ from harness.report.bundle import bundle
 from harness.report.columns import mapping, words
 from harness.report.document import Document
 from harness.report.packed import parted
+from harness.report.times import clock, lasting
 from harness.results import files, version
 from harness.results.folder import STAMP
 
@@ -25,9 +27,6 @@ ENTRY = "begin.js"
 
 STARTING_OPS = 1000
 """Maximum number of ops in which to look for the versions that servers log when they start."""
-
-_MS = 1_000_000
-_S = 1_000 * _MS
 
 
 def write_report(
@@ -111,36 +110,8 @@ def headline(sentence: str) -> tuple[str, str]:
     ends = [at for at in (sentence.find("; "), sentence.find(", every ")) if at > 0]
     at = min(ends, default=len(sentence))
     details = sentence[at:].lstrip(";, ")
+    details = re.sub(r"(?<=first at )(\d{1,9}\.\d+) s", lambda at: clock(round(float(at[1]) * 1e9)), details, count=1)
     return sentence[:at], details[:1].upper() + details[1:]
-
-
-# ---- how times are written -----------------------------------------------------------------------------------------
-
-
-def clock(ns: int | None) -> str:
-    """When, since the run began: `9.350 s`, or `12:09.350` from the first minute on."""
-    if ns is None:
-        return "–"
-    if abs(ns) < 60 * _S:
-        return f"{ns / _S:.3f} s"
-    minutes, rest = divmod(ns // _MS, 60_000)
-    hours, minutes = divmod(minutes, 60)
-    tail = f"{minutes:02}:{rest / 1000:06.3f}" if hours else f"{minutes}:{rest / 1000:06.3f}"
-    return f"{hours}:{tail}" if hours else tail
-
-
-def lasting(ns: int | None) -> str:
-    """How long: `412 ms`, `3.21 s`, `2 min 5 s`, `1 h 2 min`."""
-    if ns is None:
-        return "–"
-    if ns < _S:
-        return f"{ns / _MS:.0f} ms"
-    if ns < 60 * _S:
-        return f"{ns / _S:.2f} s"
-    seconds = (ns + _S // 2) // _S
-    if seconds < 3600:
-        return f"{seconds // 60} min {seconds % 60} s"
-    return f"{seconds // 3600} h {seconds % 3600 // 60} min"
 
 
 def short(number: int) -> str:

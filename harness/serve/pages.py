@@ -11,7 +11,8 @@ from urllib.parse import urlencode
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from harness.report.page import clock, lasting, short
+from harness.report.page import short
+from harness.report.times import clock, lasting
 from harness.serve import nights
 from harness.serve.catalogue import FILTERS, CatalogueRow, Query, choices, select
 from harness.serve.tree import NotThere, Tree

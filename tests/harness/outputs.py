@@ -40,7 +40,8 @@ def pages_say(folder: Path, word: str, sentence: str, served: str) -> None:
     page = (folder / "report.html").read_text(encoding="utf-8")
     assert f"<title>{word} " in page
     assert re.findall(r'<h1>\s*<svg class="mark (\w+)"', page) == [word]
-    assert texts('<span id="verdict">.*?</span>', page) == ["".join(headline(sentence))]
+    without_meaning = re.sub("<em>.*?</em>", "", page)
+    assert texts('<span id="verdict">.*?</span>', without_meaning) == ["".join(headline(sentence))]
     with serving(folder.parent.parent) as server:
         table = get(server, "/").body
     assert texts('<td class="verdict">.*?</td>', table) == [word]

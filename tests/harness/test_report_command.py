@@ -126,7 +126,7 @@ def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path:
 @pytest.mark.parametrize(
     ("sentence", "large"),
     [
-        ("Invalid: epochs (2 times) broken; first at 2.0 s: n1's epoch fell.", "Invalid: epochs (2 times) broken"),
+        ("Invalid: epochs (2 times) broken; first at 2.000 s: n1's epoch fell.", "Invalid: epochs (2 times) broken"),
         ("Valid: 9 epochs had one leader each, every majority had one.", "Valid: 9 epochs had one leader each"),
         ("Unknown: no fault was verified.", "Unknown: no fault was verified."),
     ],

@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 
 from harness.report.build import build
 from harness.report.columns import Strings, stat, visible
-from harness.report.page import clock, lasting, render
+from harness.report.page import render
+from harness.report.times import clock, lasting
 from tests.browser.stories import MS, S
 from tests.checker.story import Story, cut
 

@@ -16,7 +16,7 @@ let unfolded = [];
 const onPaper = (paper) => {
   layAllNow();
   if (paper) {
-    const folded = [...document.querySelectorAll('details.more:not([open])')];
+    const folded = [...document.querySelectorAll('#broke details:not([open])')];
     folded.forEach((e) => {
       e.open = true;
     });

@@ -1,0 +1,68 @@
+"""The report says why a promise broke, and which server to inspect."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from checker.history import Op
+from checker.names import LIVENESS, SAFETY
+from harness.report.broken import MEANS
+from harness.report.build import build
+from harness.report.causes import Causes
+from harness.report.columns import Strings
+from harness.report.faults import FaultRow
+from harness.report.lanes import Lane
+from harness.report.page import headline
+from harness.report.times import clock
+from harness.simulator.run import simulate
+from tests.checker.story import Story, cut
+
+
+def lane(host: str, *states: dict[str, Any]) -> Lane:
+    made = Lane(host, Strings(1000), Strings(1000))
+    for n, state in enumerate(states):
+        made.feed(Op(n, n, host, "info", "state", {"epoch": 2} | state))
+    return made
+
+
+def test_every_promise_has_a_plain_meaning() -> None:
+    assert tuple(MEANS) == SAFETY + LIVENESS
+
+
+def test_the_one_server_that_does_not_follow_is_named_with_its_reason() -> None:
+    retry = [{"role": "FOLLOWING", "phase": "discovery"}, {"role": "LOOKING", "reason": "refused"}]
+    lanes = {
+        "n1": lane("n1", {"role": "FOLLOWING"}),
+        "n2": lane("n2", {"role": "LEADING", "established": True}),
+        "n3": lane("n3", *retry * 3),
+    }
+    violation = {"promise": "convergence", "servers": list(lanes), "since": 0, "time": 4, "until": 9}
+    found = Causes(lanes, {}, [], 9).of(violation)
+    assert found["who"] == ["n3"]
+    assert 'n3 went back to LOOKING 3 times (reason: "refused")' in found["cause"]
+
+
+def test_the_end_of_a_partition_is_no_recovery(tmp_path: Path) -> None:
+    story = Story(3)
+    story.elect("n3", epoch=1, at=0.5)
+    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2, end=7)
+    story.end(at=8)
+    view = build(tmp_path, story.check(tmp_path).to_dict())
+    assert "n3 is cut off from n1 and n2" in view["broken"][0]["violations"][0]["cause"]
+    assert "n3 is still leading" in view["led_to"][-1]["text"]
+
+
+def test_a_cut_in_one_direction_cuts_nobody_off() -> None:
+    assert not FaultRow("f1", "partition", 0, links={"n1": ["n2", "n3"]}).cut_off()
+
+
+def test_a_lost_value_is_shown_where_it_was_acknowledged(tmp_path: Path) -> None:
+    run = simulate(1, bug="sync-commits-lost", keep=tmp_path)
+    violation = build(tmp_path, run.verdict.to_dict())["broken"][0]["violations"][0]
+    create = run.ops[violation["ops"][0]["index"]]
+    assert f"{create.value}, was acknowledged at {clock(create.time)}" in violation["cause"]
+
+
+def test_the_title_and_the_card_write_a_time_alike() -> None:
+    assert headline("Invalid: x broken; first at 60.315 s: y.")[1] == f"First at {clock(60_314_700_000)}: y."
