@@ -165,7 +165,7 @@ class HostClock:
         doubt = (before.ways + new.ways) / 2 + DRIFT * (new.received - before.sent)
         if lost > max(STOOD_STILL_NS, 4 * doubt):
             self._short = new
-            return Standstill(before.received, new.received, lost)
+            return Standstill(before.sent, new.received, lost)  # it may have stopped while its answer was on the way
         is_old = new.sent - before.received > _OLD_NS
         if new.ways <= 2 * before.ways + 1_000_000 or (is_old and abs(lost) <= doubt):
             self._short = new

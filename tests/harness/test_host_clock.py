@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from harness import HarnessError
@@ -121,6 +121,7 @@ def test_what_a_host_reports_after_it_stood_still_is_not_dated_into_the_standsti
     st.lists(st.integers(0, 20 * MS), min_size=40, max_size=40),
     st.floats(-450e-6, 450e-6),
 )
+@example(lost=S, at=MS, ways=[0] * 21 + [1] + [0] * 18, drift=0.0)
 @settings(max_examples=200)
 def test_a_host_that_stood_still_is_noticed_once_with_how_long_and_when(
     lost: int, at: int, ways: list[int], drift: float
