@@ -1,10 +1,14 @@
-"""Tests; time is judged in tests/benchmarks alone, so no example has a deadline."""
+"""Tests; time is judged in tests/benchmarks alone, so no example has a deadline.
+
+Each run draws the same examples, so that a commit passes always or never.  `--hypothesis-profile random` draws others.
+"""
 
 import signal
 
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
-settings.register_profile("onethrone", deadline=None)
+settings.register_profile("random", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("onethrone", settings.get_profile("random"), derandomize=True)
 settings.load_profile("onethrone")
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

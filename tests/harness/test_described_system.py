@@ -146,9 +146,9 @@ def test_a_pattern_of_several_lines_is_one_event_in_a_log() -> None:
 
 def test_no_pattern_takes_longer_than_its_text_allows() -> None:
     """Backtracking would take 2 ** 200000 steps."""
-    began = time.monotonic()
+    began = time.thread_time()
     assert Pattern("(a|a)*(a*)*b").line("a" * 200_000) is None
-    assert time.monotonic() - began < 5
+    assert time.thread_time() - began < 5
 
 
 # ---- answers ---------------------------------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ def states_of(life: list[StorageEffect]) -> list[Durable]:
     return states
 
 
-@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=40, suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture])
 @given(life=st.lists(EFFECTS, min_size=1, max_size=8), crash_at=st.integers(0, 60), torn=st.floats(0, 1))
 def test_no_power_cut_takes_back_what_was_done(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, life: list[StorageEffect], crash_at: int, torn: float
