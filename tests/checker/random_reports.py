@@ -112,7 +112,7 @@ class RandomReports:
 
     def last_vote(self, host: str) -> Value:
         """To whom it granted an epoch last, as it says or its disk has it."""
-        vote = dict(self.granted[host] or {"epoch": 0, "to": "nobody"})
+        vote: Value = dict(self.granted[host] or {"epoch": 0, "to": "nobody"})
         if self.goes_wrong("lost-vote"):
             field = self.rng.choice(("epoch", "to"))
             vote[field] = max(0, vote["epoch"] - 1) if field == "epoch" else self.rng.choice(("nobody", 1, 2))

@@ -108,8 +108,8 @@ def in_order(ops: list[Value]) -> tuple[list[Value], set[str]]:
     ordered = [mine[n] for _, n in (*passed, *waiting)]
     told: dict[Any, int] = {}  # by process: its greatest host time so far
     for op in ordered:
-        mark = op.get("host_time")
-        if mark is not None:
+        if op.get("host_time") is not None:
+            mark = int(op["host_time"])
             if told.get(op["process"], mark) > mark:
                 late.add(op["process"])
             told[op["process"]] = max(told.get(op["process"], mark), mark)
