@@ -12,7 +12,7 @@ The rules:
 
 1.  A request has an id and a deadline.  When the channel breaks it is sent again, under the same id, on the next one;
     the host does it once.  What is not answered in time is *unknown*, never done and never not done.
-2.  A channel that breaks or falls silent is made anew.  The streams are taken up at the offset that was reached, the
+2.  A channel that breaks or stays silent is made anew.  The streams are taken up at the offset that was reached, the
     events at their number: nothing is lost and nothing comes twice.  When that fails for two leases, the host has
     healed itself and is *lost*: every request to it fails at once.
 3.  Nothing counts as received before it was used, and nothing that fails here is passed over in silence: whatever else
@@ -364,21 +364,19 @@ class Injector:
 
     def _again(self, process: RemoteProcess | None) -> bool:
         """Make a new channel; False when that is over: closing, or the host is lost."""
-        if process is not None:
-            process.close()
-        with self._lock:
-            self._process = None
         until = time.monotonic() + 2 * self._lease_s
         pause_s = 0.05
         silent = process is not None and time.monotonic_ns() - self._heard_ns > 1e9
         while not self._closing.is_set() and not self.lost:
             if self.away:
+                self._drop_channel()
                 silent, until = False, time.monotonic() + 2 * self._lease_s
                 self._closing.wait(pause_s)
                 continue
             try:
-                if silent:
-                    self._remote.reconnect()
+                if silent and self._remote.revives(self._process):  # heartbeats go on meanwhile, and keep the lease
+                    return True
+                self._drop_channel()
                 self._attach(self._attach_s)
             except HostError as error:
                 LOG.warning("%s", error)
@@ -393,15 +391,19 @@ class Injector:
                 return True
         return False
 
+    def _drop_channel(self) -> None:
+        with self._lock:
+            process, self._process = self._process, None
+        if process is not None:
+            process.close()
+
     def give_up(self, reason: str) -> None:
         """The host is lost from now on; the first reason counts, and is told of.  Any thread may say so."""
         with self._lock:
             told = self._closing.is_set() or bool(self.lost)
             self.lost = self.lost or reason
             pending, self._pending = list(self._pending.values()), {}
-            process, self._process = self._process, None
-        if process is not None:
-            process.close()
+        self._drop_channel()
         for one in pending:
             one.settle(Answer(False, error=reason, unknown=True, host=self.host))
         if not told and self._on_event is not None:

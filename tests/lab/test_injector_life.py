@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 import nemesis.injector
+from harness.hosts.ssh.connection import Deadline, SshConnection
 from tests.lab.injected import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
 IDLE = "import time\nprint('up')\nwhile True: time.sleep(60)"
@@ -270,7 +271,8 @@ def test_streams_go_on_where_they_were_when_channels_break_with_nothing_lost_and
 
 def test_no_channel_is_made_to_a_host_that_is_away_and_its_connection_is_left_alone(one: Ensemble) -> None:
     """Whoever brings it back has commands under way, which a new connection would end."""
-    injector, connection = one.injectors["n1"], one.remotes["n1"]._connection
+    injector = one.injectors["n1"]
+    connection = injector._remote._connection
     injector.away = True
     cut_channel(one)
     wait_for(lambda: injector._process is None, "the channel is given up")
@@ -278,7 +280,29 @@ def test_no_channel_is_made_to_a_host_that_is_away_and_its_connection_is_left_al
     assert injector._process is None
     injector.away = False
     wait_for(lambda: injector.request("ping").ok, "there is a new channel")
-    assert one.remotes["n1"]._connection is connection
+    assert injector._remote._connection is connection
+
+
+def test_a_silent_channel_is_kept_if_it_answers_by_the_time_that_there_is_a_new_connection(
+    one: Ensemble, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A host that stood still is slow to make a new channel, and its lease would run out meanwhile."""
+    injector = one.injectors["n1"]
+    remote = injector._remote
+    channel, connect, woken = injector._process, remote._connect, threading.Event()
+    relay = "$(pgrep -f '[i]njector.pyz attach')"
+
+    def wake_and_connect(deadline: Deadline) -> SshConnection:
+        one.sh("n1", f"kill -CONT {relay} || true")
+        woken.set()
+        return connect(deadline)
+
+    monkeypatch.setattr("harness.hosts.ssh.remote.REVIVAL_S", DEADLINE_S)
+    monkeypatch.setattr(remote, "_connect", wake_and_connect)
+    one.sh("n1", f"kill -STOP {relay}")
+    wait_for(woken.is_set, "the silence is noticed")
+    one.ask("n1", "ping")
+    assert injector._process is channel
 
 
 def test_a_request_under_way_when_the_channel_breaks_is_done_once_and_its_answer_comes_later(one: Ensemble) -> None:

@@ -115,6 +115,16 @@ class RemoteProcess:
         finally:
             self._send_lock.release()
 
+    def has_line(self, deadline_s: float) -> bool:
+        """Whether a line comes in time.  It is left for `read_line`."""
+        try:
+            line = self.read_line(deadline_s)
+        except HostError:
+            return False
+        if line is not None:
+            self._lines.appendleft(line)
+        return line is not None
+
     def read_line(self, deadline_s: float) -> bytes | None:
         """The next line, without its newline; None when the command has ended its output.
 

@@ -60,6 +60,9 @@ UNREACHABLE = (HostError, UsageError)
 GRACE_S = 5.0
 """How much later than the host's own deadline for a command we stop to wait for the host to say so."""
 
+REVIVAL_S = 0.2
+"""How long a silent process may take to speak, once its host has answered a new connection."""
+
 OUTPUT_MAX_BYTES = 64 << 20
 BLOCK_BYTES = 1 << 20
 PART_BYTES = 16 * BLOCK_BYTES
@@ -130,10 +133,31 @@ class Remote:
         self.close()
         self.connect()
 
+    def revives(self, silent: RemoteProcess | None) -> bool:
+        """Reconnect, unless this process speaks again by the time that there is a new connection: then True.
+
+        The old connection stays in use meanwhile, since a host that only stood still answers there first.
+        """
+        try:
+            new = self._connect(Deadline(self.connect_deadline_s))
+        except HostError:
+            if silent is not None and silent.has_line(REVIVAL_S):
+                return True
+            self.close()
+            raise
+        if silent is not None and silent.has_line(REVIVAL_S):
+            new.close()
+            return True
+        self._replace(new)
+        return False
+
     def close(self) -> None:
         """Close the connection.  Processes on the host go on; `run` and `connect` make a new connection."""
+        self._replace(None)
+
+    def _replace(self, new: SshConnection | None) -> None:
         with self._lock:
-            connection, self._connection = self._connection, None
+            connection, self._connection = self._connection, new
         if connection is not None:
             connection.close()
 
