@@ -37,7 +37,8 @@ def onethrone(*words: str | Path, code: int, or_code: int | None = None) -> str:
 
 def unpacked(folder: Path) -> Path:
     with tarfile.open(V0_1 / "results.tar.xz") as archive:
-        archive.extractall(folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has none
+        archive.extractall(folder)
     return folder / "results"
 
 

@@ -38,7 +38,8 @@ def prepared(folder: Path) -> Iterator[Corpus]:
         lines = path.read_bytes().splitlines(keepends=True)
         path.write_bytes(b"".join(lines[:60] + (lines[-12:] if path.name == "history.jsonl" else [])))
     with tarfile.open(HERE / "compat/v0_1/results.tar.xz") as archive:
-        archive.extractall(folder / "v0_1", filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has none
+        archive.extractall(folder / "v0_1")
     (night,) = (folder / "v0_1/results/night").glob("2*")
     campaign = folder / "campaign"
     campaign.mkdir()
