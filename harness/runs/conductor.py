@@ -14,6 +14,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
+import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
+
 from harness.hosts.injector_client import Answer
 from harness.results.recorder import Recorder
 from harness.runs import signals

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -185,3 +187,8 @@ def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_bega
     assert steps(ops, came) == ["invoke arm", "ok arm", "invoke start", "ok start", "invoke stop", "ok stop"]
     assert sent == ["n2: undo"]
     assert time.monotonic() < began + 40
+
+
+def test_the_first_partition_does_not_wait_for_an_import() -> None:
+    program = "import sys, harness.runs.conductor; assert 'networkx' in sys.modules"
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=120)

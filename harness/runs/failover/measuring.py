@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
-import networkx  # noqa: F401 - the first partition would begin a second late, and be so much shorter
 
 from checker.counted import counted
 from checker.history import NO_JSON, HistoryError
