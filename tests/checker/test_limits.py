@@ -1,0 +1,97 @@
+"""Limits and rare paths of the checkers that the mutants of seed 2029 changed unnoticed (docs/mutation.md)."""
+
+from __future__ import annotations
+
+import gzip
+from pathlib import Path
+
+import pytest
+
+from checker import routing, silence
+from checker.history import HistoryError, Op, Ordered, Writer, encode, ordering, read, reader
+from checker.promises import stepping_down
+from checker.reported_errors import ReportedErrors
+from checker.verdict import check
+from tests.checker.story import Story, cut, good
+from tests.checker.test_groups import HOSTS, told_of
+
+
+def test_late_leaders_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stepping_down, "LOSSES_MAX", 1)
+    story = Story()
+    story.elect("n3", epoch=1, at=0.5)
+    for at in (10, 30, 50):
+        story.fault(f"f{at}", "partition", cut("n3", "n1 n2"), begin=at, end=at + 10)
+    story.end(at=70)
+    assert "stepping-down (3 times)" in story.check(tmp_path).summary
+
+
+def test_ops_that_were_given_out_are_dropped() -> None:
+    order = Ordered(window_ns=1)
+    for index in range(3 * ordering.TOGETHER):
+        order.push(Op(index, index, "n1", "info", "state"))
+    order.pop_ready()
+    assert len(order._held) < ordering.TOGETHER
+
+
+@pytest.mark.parametrize(("after_bytes", "ratio", "refused"), [(1, 2, True), (1, 200, False), (10**9, 2, False)])
+def test_a_packed_history_is_refused_only_if_it_is_large_and_packed_too_well(
+    after_bytes: int, ratio: int, refused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reader, "_RATIO_AFTER_BYTES", after_bytes)
+    monkeypatch.setattr(reader, "RATIO_MAX", ratio)
+    path = tmp_path / "history.jsonl.gz"
+    path.write_bytes(gzip.compress(b"".join(map(encode, good().ops))))
+    if refused:
+        with pytest.raises(HistoryError, match="times its size"):
+            check(path)
+    else:
+        assert check(path).valid is True
+
+
+def test_a_promise_that_is_not_judged_adds_no_violation_to_the_verdict(tmp_path: Path) -> None:
+    story = good()
+    story.create(6, at=3.5)
+    assert story.check(tmp_path).violations
+    story.ops[0].value["unjudged"] = ["durability"]
+    assert not story.check(tmp_path).violations
+
+
+def test_a_group_that_is_made_minutes_later_knows_what_its_servers_started_with(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    story = Story()
+    story.tell("n1", "info", "started", {"accepted_epoch": 0, "current_epoch": 1}, at=1)
+    story.phase("storm", at=200)
+    told_of({"early": HOSTS}, story).tell("controller", "info", "group", {"group": "late", "members": HOSTS}, at=201)
+    story.end(at=202)
+    at_once = story.check(tmp_path).to_dict()
+    monkeypatch.setattr(routing, "TOGETHER", 1)
+    assert story.check(tmp_path).to_dict() == at_once
+
+
+def test_notes_on_silent_connections_are_limited() -> None:
+    found = silence.Silence()
+    for _ in range(2 * silence.NOTES_MAX):
+        found.look(Op(1, 1, "nemesis", "ok", "partition", {"evidence": {"n1": {"silent_ms": {"a:1": 9000}}}}))
+    assert len(found.notes) == silence.NOTES_MAX
+
+
+def test_notes_on_missing_lines_are_limited(tmp_path: Path) -> None:
+    path = tmp_path / "history.jsonl"
+    path.write_bytes(b"".join(encode(Op(2 * n, n, "n1", "info", "state")) for n in range(200)))
+    history = read(path)
+    assert (len(list(history)), history.missing, len(history.notes)) == (200, 199, 100)
+
+
+def test_a_complaint_counts_at_least_once() -> None:
+    errors = ReportedErrors()
+    errors.add(Op(1, 1, "n1", "info", "complaint", {"count": 0}))
+    assert errors.found[0].count == 1
+
+
+def test_a_writer_closes_its_file_once(tmp_path: Path) -> None:
+    path = tmp_path / "history.jsonl"
+    with Writer(path) as writer:
+        writer.close()
+    assert path not in [descriptor.resolve() for descriptor in Path("/proc/self/fd").iterdir()]
