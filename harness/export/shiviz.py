@@ -26,6 +26,7 @@ from typing import NamedTuple
 
 from checker.history import Op
 from harness.replay.messages import Message
+from harness.report.columns import visible
 
 HEADER = "(?<host>\\S+) (?<clock>\\{\\S*\\}) (?<time>\\S+) (?<event>.*)\n\n"
 _ARRIVAL, _STATE, _SENDING = 0, 1, 2
@@ -133,7 +134,7 @@ def _lines(servers: dict[str, _Server], arrows: set[int]) -> Iterator[str]:
 def _line(host: str, clock: dict[str, int], event: _ShivizEvent) -> str:
     told = ",".join(f'"{name}":{count}' for name, count in sorted(clock.items()))
     text = " ".join(event.text.split()) or "-"
-    return f"{host} {{{told}}} {event.time / 1e9:.6f}s {text}\n"
+    return visible(f"{host} {{{told}}} {event.time / 1e9:.6f}s {text}") + "\n"
 
 
 def _state(op: Op) -> str:

@@ -311,12 +311,20 @@ def replay_host(
             "the journal is empty; fetch it again, or take it away" if empty else "there is no whole line in it"
         )
         return result  # the records have transitions, and there is no input that they could be missing after
-    for record in records:
-        if record.next is not None and result.difference is None:
-            assert seen is not None  # there were inputs
-            what = f"a transition of {record.name} never came out"
-            result.difference = _difference(seen, result, what, [_recorded_transition(record.next)], [])
+    assert seen is not None  # there were inputs
+    try:
+        result.difference = _left_over(seen, records, result)
+    except WRONG_TYPE:
+        result.damage = f"{path}:{seen.line}: {WRONG_FIELD}"
     return result
+
+
+def _left_over(last: Moment, records: list[Records], result: Replayed) -> Difference | None:
+    for record in records:
+        if record.next is not None:
+            what = f"a transition of {record.name} never came out"
+            return _difference(last, result, what, [_recorded_transition(record.next)], [])
+    return None
 
 
 def _recorded_transition(value: Any) -> str:

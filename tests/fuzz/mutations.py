@@ -8,6 +8,7 @@ from `rng`, so a seed and a number name one input.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 from collections.abc import Callable
@@ -286,7 +287,8 @@ def mutated(rng: Random, data: bytes, grammar: str) -> bytes:
     """A variant of `data`."""
     which = rng.randrange(20)
     if grammar in ("json", "jsonl") and which < 11:
-        return by_fields(rng, data, grammar)
+        with contextlib.suppress(RecursionError):  # an earlier mutation nested it too deeply
+            return by_fields(rng, data, grammar)
     if which < 13:
         return by_tokens(rng, data)
     if which < 16:

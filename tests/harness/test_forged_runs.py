@@ -16,6 +16,7 @@ from harness.cli.simulate import simulate_command
 from harness.replay.messages import exchange
 from harness.replay.run import replay_run
 from harness.simulator.source_run import broken_in
+from node.agent.journal import digest
 from tests.harness.test_replay import command, lines, rewrite
 
 
@@ -52,6 +53,23 @@ def test_a_walk_ends_with_the_line_whose_input_makes_no_sense(run: Path) -> None
     error = command(run, "--server", "n1", "--step").exception
     assert isinstance(error, UsageError)
     assert f"journal.jsonl:{number}: " in str(error)
+
+
+def test_a_journal_that_ends_early_with_a_senseless_input_is_damaged(run: Path) -> None:
+    journal = run / "n1" / "journal.jsonl"
+    event = {"event": {"Received": [999, 7]}, "effects": digest([])}
+    rewrite(journal, 2, lambda body: body | event)
+    journal.write_bytes(b"".join(journal.read_bytes().splitlines(keepends=True)[:2]))
+    assert "journal.jsonl:2: " in replay_run(run, "n1").servers[0].damage
+
+
+@pytest.mark.parametrize("to", ["edn", "shiviz"])
+def test_an_export_prints_no_control_character(run: Path, to: str) -> None:
+    history = run / "history.jsonl"
+    state = {"index": 10**6, "time": 1, "process": "\u202e\x1b", "type": "info", "f": "state", "value": {}}
+    history.write_text(history.read_text() + json.dumps(state) + "\n")
+    assert CliRunner().invoke(export, [str(run), "--to", to, "--out", str(run / "out")]).exit_code == 0
+    assert not set((run / "out").read_text()) & {"\u202e", "\x1b"}
 
 
 def test_a_time_that_no_clock_shows_ends_a_journal(run: Path) -> None:
