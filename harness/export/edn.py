@@ -24,7 +24,7 @@ from checker.history import Op
 
 _KEYWORD = re.compile(r"[A-Za-z*!_?$%&=<>][A-Za-z0-9*!_?$%&=<>.+-]*")
 """Words that every reader of EDN takes as a keyword.  The format allows a few more, with rules of their own."""
-_ESCAPED = re.compile(r'["\\\x00-\x1f\x7f-\x9f\u2028\u2029]')
+_ESCAPED = re.compile(r'["\\\x00-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069]')
 _SHORT = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 _CONSTANTS = {None: "nil", True: "true", False: "false"}
 _LONG_MAX, _LONG_MIN = 2**63 - 1, -(2**63)
