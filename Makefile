@@ -1,6 +1,7 @@
 # Needs make, git and python3 with venv; everything else is installed here, at first use.
 #   make run     a minute of chaos on five real hosts
 #   make test    everything that CI checks
+#   make loaded  the tests beside four busy loops a core: 50 minutes with TESTERS=6
 #   make compiled   the inner loop of simulations, in C: twice as many seeds a second
 #   make referee  the checkers against the referee on a million random histories, two hours of two cores
 #   make fuzz    CASES mutated inputs (400,000) over all commands, without a network: about an hour
@@ -21,7 +22,7 @@ TESTERS ?= 2
 VENV := .venv
 STAMP := $(VENV)/.installed
 
-.PHONY: run test check vms attach bench audit referee fuzz night findings failover compiled host-packages test-packages clean
+.PHONY: run test loaded check vms attach bench audit referee fuzz night findings failover compiled host-packages test-packages clean
 
 run: $(STAMP) host-packages
 	$(VENV)/bin/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
@@ -31,6 +32,10 @@ test: $(STAMP) host-packages test-packages
 	@# Where no image can be made, the tests of containers are skipped, and say why.
 	-$(VENV)/bin/onethrone images build
 	$(VENV)/bin/python -m pytest -m "not attach and not benchmark and not vms" -n $(TESTERS) --dist loadfile --durations=30 $(PYTEST_ARGS)
+
+# Each loop ends with the shell that started it, however that ends.
+loaded: $(STAMP) host-packages test-packages compiled
+	@for _ in $$(seq $$((4 * $$(nproc)))); do while kill -0 $$$$ 2>/dev/null; do :; done & done; $(MAKE) --no-print-directory test
 
 check: $(STAMP)
 	$(VENV)/bin/ruff check .
