@@ -186,6 +186,9 @@ class Observer:
             end = self._ends.get(server)
             return "was never started" if end is None else f"does not run ({end.get('how')} {end.get('code')})"
         states = self._states.get(server, {})
+        unheard = [group for group, members in self._groups.items() if server in members and group not in states]
+        if states and unheard:
+            return f"has said nothing of {counted(len(unheard), 'group')} (the first is {unheard[0]})"
         if len(states) > 1:
             looking = sum(state.get("role") == "LOOKING" for state in states.values())
             return f"has no leader in {looking} of {counted(len(states), 'group')}"

@@ -82,6 +82,17 @@ def test_of_servers_that_lead_as_many_groups_the_one_that_leads_the_newest_is_th
     record.close()
 
 
+def test_a_group_of_which_a_member_has_said_nothing_is_named(tmp_path: Path) -> None:
+    record = Recorder(tmp_path / "history.jsonl")
+    observer = Observer(record, ["n1", "n2"], [], Progress(quiet=True))
+    observer.report("n1", "started", {}, controller_ns=record.origin_ns)
+    for group, members in (("q1", ["n2"]), ("q2", ["n1", "n2"]), ("q3", ["n1", "n2"])):
+        observer.group(group, members)
+    observer.report("n1", "state", {"role": "LEADING", "group": "q3"}, controller_ns=record.origin_ns)
+    assert observer.situation(["n1"]) == "n1 has said nothing of 1 group (the first is q2)"
+    record.close()
+
+
 def test_what_a_host_reports_after_the_end_is_left_out(tmp_path: Path) -> None:
     """An op after `end` would make the history malformed: a starved host may recover as late as that."""
     record = Recorder(tmp_path / "history.jsonl")

@@ -50,9 +50,10 @@ server's child.  It ends with the server, and not before: a server that misses i
 
 _MAKE_QUEUES = """\
 until grep -q 'Server startup complete' {log}; do sleep 0.2; done
-exec {programs}/rabbitmqctl --longnames --node {node} --timeout 60 eval '
+exec {programs}/rabbitmqctl --longnames --node {node} --timeout 600 eval '
     Wait = fun Again() ->
-        case length(rabbit_nodes:all_running()) of {servers} -> ok; _ -> timer:sleep(100), Again() end
+        Booted = [Node || Node <- rabbit_nodes:all_running(), rabbit:is_booted(Node) =:= true],
+        case length(Booted) of {servers} -> ok; _ -> timer:sleep(100), Again() end
     end,
     Wait(),
     Arguments = [{{<<"x-queue-type">>, longstr, <<"quorum">>}}, {{<<"x-quorum-initial-group-size">>, long, {servers}}}],
@@ -60,6 +61,7 @@ exec {programs}/rabbitmqctl --longnames --node {node} --timeout 60 eval '
         true, false, Arguments, none, <<"onethrone">>) || Number <- lists:seq(1, {queues})],
     ok.'
 """
+"""A server counts as running while it still joins the others.  A queue that is made then may leave it out for good."""
 
 
 class RabbitSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -160,7 +162,7 @@ cluster_formation.discovery_retry_interval = 100
             queues=self._settings.queues,
         )
         environment = (f"{name}={value}" for name, value in self._environment(host).items())
-        return ("env", *environment, "timeout", "120", "sh", "-c", script)
+        return ("env", *environment, "timeout", "600", "sh", "-c", script)
 
     def _environment(self, host: str) -> dict[str, str]:
         """For the server, and for the commands that ask it."""
