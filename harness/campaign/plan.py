@@ -71,6 +71,8 @@ WORLDS = (HOSTS, SIMULATOR)
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 LENGTH_MAX_S = 30 * 86_400
+COMBINATIONS_MAX = 5000
+"""Of ensemble, setting, size and mix: each is checked before the campaign begins."""
 
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
@@ -346,6 +348,10 @@ def mixes_of(plan: CampaignPlan, setting: Setting) -> tuple[str, ...]:
 
 
 def _problems(plan: CampaignPlan) -> list[str]:
+    each = sum(max(1, len(setting.servers)) * max(1, len(mixes_of(plan, setting))) for setting in plan.settings)
+    combinations = max(1, len(plan.hosts.ensembles)) * max(1, each)
+    if combinations > COMBINATIONS_MAX:
+        return [f"[[settings]] {combinations} combinations of size, mix and ensemble; {COMBINATIONS_MAX} at most"]
     problems = [*_wrong_words(plan), *checks.wrong_numbers(plan)]
     for number, setting in enumerate(plan.settings, 1):
         problems += _wrong_setting(plan, setting, number)

@@ -242,9 +242,11 @@ class OnPaths(Carrier):
         return [self.world.network.paths[other, host.name] for other in resolved.grudge.get(host.name, [])]
 
     def disturb_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+        """Begin the fault on these paths of a host."""
         raise NotImplementedError
 
     def leave_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+        """End it there."""
         raise NotImplementedError
 
 

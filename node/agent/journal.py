@@ -170,7 +170,7 @@ class Journal:
 
 
 def _chain(crc: str, body: str) -> str:
-    return "%08x" % zlib.crc32((crc + body).encode("ascii"))
+    return "%08x" % zlib.crc32((crc + body).encode("ascii", "replace"))  # a damaged file gives any `crc`
 
 
 def _last_line(fd: int) -> Tuple[int, str]:

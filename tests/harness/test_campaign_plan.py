@@ -108,6 +108,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[settings]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "too small for every setting"),
         ("[[settings]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),
         ("[hosts]\nensembles = ['lab:x']", "the number of hosts has to be"),
+        pytest.param(f"[hosts]\nensembles = {['lab:5'] * 2000}", "5000 at most", id="too many ensembles"),
         ("[hosts]\nensembles = ['a,b,c', 'c,d,e']", "c is in two of them"),
         ("[hosts]\nensembles = ['a,b,c']\nnetwork = 'x'", "[hosts] network: 'x' is not a network"),
         ("[hosts]\nensembles = ['a,b,c']\naddresses = { n1 = '10.0.0.1' }", "[hosts] addresses: n1 is not one of the"),

@@ -45,8 +45,10 @@ def toy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.syspath_prepend(str(folder))
     monkeypatch.setenv("PYTHONPATH", f"{folder}:{ROOT}")
     registry.provisioner.cache_clear()
+    registry.schemes.cache_clear()
     yield folder
     registry.provisioner.cache_clear()
+    registry.schemes.cache_clear()
 
 
 def onethrone(*words: object) -> subprocess.CompletedProcess[str]:

@@ -216,6 +216,17 @@ def test_every_changed_byte_is_noticed_with_its_line_or_cuts_the_end(tmp_path: P
     assert entries(path) == whole
 
 
+def test_a_server_starts_after_a_last_checksum_that_is_not_ascii_and_reading_names_that_line(tmp_path: Path) -> None:
+    path = tmp_path / "journal"
+    life = Life(path)
+    life.serve()
+    *before, last = path.read_bytes().splitlines(keepends=True)
+    path.write_bytes(b"".join(before) + last[:9] + b"\xff" + last[10:])
+    life.start()
+    with pytest.raises(JournalError, match=f":{len(before) + 1}: changed"):
+        entries(path)
+
+
 def test_a_cut_last_line_is_passed_over_with_a_note_and_removed_by_the_next_start(tmp_path: Path) -> None:
     path = tmp_path / "journal"
     life = Life(path)

@@ -35,6 +35,7 @@ _OURS = {
 """Not entry points: a checkout that is not installed has them too, and no package can take their place."""
 
 
+@cache
 def schemes() -> tuple[str, ...]:
     """Every scheme that is known, ours first."""
     return tuple(dict.fromkeys([*_OURS, *(found.name for found in entry_points(group=GROUP))]))
