@@ -101,11 +101,8 @@ def test_head_has_no_body_and_a_range_has_its_bytes(server: ResultsServer, resul
     target = "/r/nightly/20261127T180000Z/history.jsonl"
     head = get(server, target, "HEAD")
     assert (head.status, head.body, head.headers["content-length"]) == (200, "", str(len(whole)))
-    assert get(server, target, Range="bytes=10-19") == (
-        206,
-        get(server, target, Range="bytes=10-19").headers,
-        whole[10:20],
-    )
+    part = get(server, target, Range="bytes=10-19")
+    assert (part.status, part.body, part.headers["content-range"]) == (206, whole[10:20], f"bytes 10-19/{len(whole)}")
     assert get(server, target, Range="bytes=-30").body == whole[-30:]
     assert get(server, target, Range="bytes=99999999-").status == 416
     for garbage in ("bytes=9-1x", "lines=1-2", "bytes=", "bytes=-", "bytes=1-2,4-5", f"bytes={'9' * 400}-"):
