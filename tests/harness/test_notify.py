@@ -98,7 +98,6 @@ def planned(url: str) -> CampaignPlan:
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webhook, "PAUSES_S", (0.01, 0.01))
-    monkeypatch.setattr(webhook, "ANSWER_S", 0.3)
 
 
 def test_the_body_says_which_campaign_what_broke_and_where_it_is(tmp_path: Path) -> None:
@@ -130,8 +129,9 @@ def test_what_may_pass_is_tried_three_times_and_what_will_not_once(
 
 
 def test_a_server_that_is_slow_wrong_or_gone_is_given_up_in_one_sentence(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(webhook, "ANSWER_S", 0.3)
     with silent() as slow, silent(b"SSH-2.0-OpenSSH\r\n") as wrong:
         for number, (url, says) in enumerate(
             [(slow, "did not answer within"), (wrong, "does not speak HTTP"), (gone(), "Connection refused")]
