@@ -28,10 +28,20 @@ from typing import Any
 from checker.conditions import Conditions
 from checker.effects import Atom
 from checker.electorate import Electorate
-from checker.history import Op
+from checker.history import Op, Process
 from checker.servers import FOR_EVER, Servers, Serves
 from checker.spells import Spells
 from checker.vocabulary import OnDisk, RunOp, State
+
+
+class _HeardUntil:
+    """The times, in ns, that the reports of one host have reached."""
+
+    def __init__(self) -> None:
+        self.settled = -FOR_EVER
+        """The greatest latest time of its reports."""
+        self.not_before = -FOR_EVER
+        """The greatest earliest time of its states."""
 
 
 class Availability(Servers):
@@ -63,10 +73,7 @@ class Availability(Servers):
         self.before: tuple[Servers, list[dict[str, Any]]] | None = None
         """The servers and the faults in force when the picture was due."""
         self._known = self._fit = self._once_fit = 0  # sets of hosts, as in `Conditions`
-        self._settled = dict.fromkeys(hosts, -FOR_EVER)
-        """The greatest latest time, in ns, of the reports of each host."""
-        self._not_before = dict.fromkeys(hosts, -FOR_EVER)
-        """The greatest earliest time, in ns, of the states of each host."""
+        self._heard: dict[Process, _HeardUntil] = {host: _HeardUntil() for host in hosts}
         self._in_words: tuple[int, frozenset[Atom]] = (0, frozenset())
 
     def share(self, conditions: Conditions) -> None:
@@ -91,11 +98,11 @@ class Availability(Servers):
     def follow(self, op: Op, changed: bool) -> None:
         """Takes an op that is not a `state`.  `changed`: it changed the conditions."""
         time = op.time
-        host: Any = op.process
         if time > self.now:  # noqa: PLR1730 - twice as fast as max
             self.now = time
-        if host in self._settled and (latest := time + (op.time_error or 0)) > self._settled[host]:
-            self._settled[host] = latest
+        heard = self._heard.get(op.process)
+        if heard is not None and (latest := time + (op.time_error or 0)) > heard.settled:
+            heard.settled = latest
         if changed:
             if lost := self._known & self.conditions.stateless:
                 self._known ^= lost
@@ -114,10 +121,11 @@ class Availability(Servers):
             news = True
         if time > self.now:  # noqa: PLR1730 - twice as fast as max
             self.now = time
-        if time + error > self._settled[host]:  # noqa: PLR1730
-            self._settled[host] = time + error
-        if time - error > self._not_before[host]:  # noqa: PLR1730
-            self._not_before[host] = time - error
+        heard = self._heard[host]
+        if time + error > heard.settled:  # noqa: PLR1730
+            heard.settled = time + error
+        if time - error > heard.not_before:  # noqa: PLR1730
+            heard.not_before = time - error
         last = self.states[host]
         if last is None:
             if self.running[host] is False:
@@ -127,7 +135,8 @@ class Availability(Servers):
             self._look()
         self.states[host] = state
         self.state_ops[host] = op.index
-        role, in_broadcast = state.role, state.phase is None or state.phase == "broadcast"
+        role, phase = state.role, state.phase
+        in_broadcast = phase is None or phase == "broadcast"
         if role == "LEADING":
             leads = in_broadcast and state.established is not False  # as far as anybody knows
             serves = (self.run.sid(host), state.epoch) if leads else None
@@ -171,11 +180,13 @@ class Availability(Servers):
     @property
     def end(self) -> int:
         """The run time, in ns, up to which what no op has ended is known to last."""
-        return min(self.now, max(self.conditions.ended, self.conditions.last_step, *self._not_before.values()))
+        reported = max(heard.not_before for heard in self._heard.values())
+        return min(self.now, max(self.conditions.ended, self.conditions.last_step, reported))
 
     def earliest(self, op: Op) -> int:
         """The run time, in ns, before which a report did not happen: it came after its server's earlier states."""
-        return op.earliest if op.f == "starved" else max(op.earliest, self._not_before.get(str(op.process), -FOR_EVER))
+        heard = self._heard.get(op.process)
+        return op.earliest if heard is None or op.f == "starved" else max(op.earliest, heard.not_before)
 
     def fit(self, host: str) -> bool:
         """Whether it surely runs in a known state, gets the processor, and suffers nothing that keeps it from work."""
@@ -185,7 +196,9 @@ class Availability(Servers):
         """The run time, in ns, by which all this has surely happened: `op`, what the nemesis did, what these hosts
         reported, and the stop of each other voter that is down by its own word alone."""
         conditions = self.conditions
-        time = max(op.latest, conditions.last_step, *map(self._settled.__getitem__, hosts))
+        time = max(op.latest, conditions.last_step)
+        for host in hosts:
+            time = max(time, self._heard[host].settled)
         return time if conditions.last_stop <= time else max(time, conditions.stopped_by(self.electorate.voters))
 
     def overtakes_a_stop(self, op: Op, since: int) -> bool:

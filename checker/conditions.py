@@ -122,6 +122,8 @@ class Conditions:
         """The hosts whose servers may be kept from work."""
         self.gone = 0
         """The hosts whose servers are surely paused, or do not run and are not being started again."""
+        self.situation = 0
+        """Who is gone and which links are hit, in one number.  Its lowest bits are free for a set of hosts."""
         self.stateless = 0
         """The hosts whose servers have no known state after the last op."""
         self.stopped_at: dict[str, int] = {}
@@ -239,6 +241,8 @@ class Conditions:
         self.stateless |= self.stopped
         self.unfit = effects.unfit(possible) | self.starvation.now
         self.gone = effects.paused(sure) | self.stopped & (sure | ~possible)
+        links = (sure & effects.links) << effects.unknown_from | possible & effects.links
+        self.situation = links | self.gone << len(effects.hosts)
 
     def stopped_by(self, hosts: int) -> int:
         """The time, in ns, by which those of these servers had surely stopped that are down by their own word alone."""

@@ -117,28 +117,38 @@ def _check(process: Process, value: Any, run: RunOp) -> None:
         _add_group(value, run)
 
 
-def typed_state(op: Op, run: RunOp) -> bool:
-    """The short way for nearly all that servers report: the op is a `state`, and has a typed value now.
+class UsualReports:
+    """The short way to a typed value, for nearly all that servers report: a `state` or `stored` with nothing odd."""
 
-    False: `typed` knows better, or says what is wrong.
-    """
-    process: Any = op.process
-    server = run.ensemble.get(process)
-    if server is None or op.type != "info":
-        return False
-    state = op.value
-    if type(state) is not State:
-        try:
-            op.value = state = msgspec.convert(state, State, str_keys=True)
-        except msgspec.ValidationError:
+    def __init__(self, run: RunOp) -> None:
+        self._sids: dict[Process, object] = {host: server.sid for host, server in run.ensemble.items()}
+        self._in_groups = run.groups is not None
+        self.groups: dict[str, str] = {}
+        """The name of each group so far, by itself: the ops that wait for their order share one copy of it."""
+
+    def typed(self, op: Op) -> bool:
+        """Whether the op has a typed value now.  If not, the function `typed` knows better, or says what is wrong."""
+        f, sid = op.f, self._sids.get(op.process)
+        if sid is None or (f != "state" and f != "stored") or op.type != "info":  # noqa: PLR1714 - faster
             return False
-    if state.established or state.sid != server.sid:
-        _check_server(process, state, server)
-    elif state.role != "LEADING":
-        state.evidence = None
-    if state.group is not None if run.groups is None else state.group not in run.groups:
-        _check_group(state.group, run)
-    return True
+        value = op.value
+        if type(value) is not State:
+            try:
+                op.value = value = msgspec.convert(value, _of_server[f], str_keys=True)
+            except msgspec.ValidationError:
+                return False
+        if f == "state":
+            role: str = value.role
+            if value.established and (role != "LEADING" or value.epoch is None):
+                return False
+            if role != "LEADING":
+                value.evidence = None
+        group = value.group
+        if self._in_groups or group is not None:
+            if (group := self.groups.get(group)) is None:
+                return False
+            value.group = group
+        return value.sid == sid or value.sid is None
 
 
 def _state(value: Any) -> Any:

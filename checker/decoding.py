@@ -1,7 +1,7 @@
 """Decodes the lines of a history whose run is known.  It exists for speed alone.
 
 Most of a `state` is for people, such as its vote and its reason.  To build all that, and then a typed value of it,
-takes nearly twice as long as to decode the typed value from the text.  But to decode each value by itself slows the ops
+takes nearly twice as long as to decode the typed value from the text.  But to decode each line by itself slows the ops
 of clients down.  So each chunk is decoded in the way that would have suited those before.
 
 Whatever is unusual is refused here.  The reader then decodes it in the plain way, or says what is wrong.  There is
@@ -11,30 +11,33 @@ one difference: a number that Python cannot hold, such as 1e999, passes here in 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+import io
 from typing import Any, Generic, Literal, TypeVar
 
 import msgspec
 
 from checker.history import Op, Process
+from checker.history.op import decode_lines
 from checker.vocabulary import NO_HOSTS, RunOp, State
 
 REPORT_BYTES = 170
 """Mean length of a line above which reports outweigh the rest.  A client's op has 110 bytes, a state 300 to 700."""
 
-_state = msgspec.json.Decoder(State).decode
-_anything = msgspec.json.Decoder().decode
+_STATE = b'"f":"state"'
+"""A hint only: a decoder refuses what is not for it."""
 
 P = TypeVar("P", bound=Process)
+F = TypeVar("F", bound=str)
 V = TypeVar("V")
 S = TypeVar("S", bound=str)
 
 
-class _NarrowOp(Op, Generic[P, V, S], gc=False):
+class _NarrowOp(Op, Generic[P, F, V, S], gc=False):
     """One class for all decoders: Python is slower with objects of several classes in one loop."""
 
     process: P
-    value: V = None  # type: ignore[assignment]  # msgspec allows no union with Raw
+    f: F
+    value: V = None  # type: ignore[assignment]
     server: S | None = None
 
 
@@ -42,29 +45,29 @@ class Decoding:
     """`decode_lines` is for `History.decode_lines`."""
 
     def __init__(self, run: RunOp) -> None:
-        self._hosts = frozenset(run.ensemble)
+        self._of_any, self._of_states = _decoders(frozenset(run.ensemble))
         self._bytes = self._ops = 0
 
     def decode_lines(self, lines: bytes) -> list[Op]:
-        """The ops; a `state` may have its typed value.  Raises one of `NO_OP`."""
-        hosts = self._hosts
+        """An op for each line; a `state` may have its typed value.  Raises one of `NO_OP`."""
         # Text that is skipped is not checked for UTF-8.
-        values_as_text = self._bytes > REPORT_BYTES * self._ops and lines.isascii()
-        ops = _decoder(hosts, values_as_text)(lines)
-        for op in ops if values_as_text else ():
-            text = op.value
-            if text is not None:
-                op.value = _state(text) if op.f == "state" and op.process in hosts else _anything(text)
+        if self._bytes > REPORT_BYTES * self._ops and lines.isascii():
+            state, other = self._of_states.decode, self._of_any.decode
+            ops = [state(line) if line.find(_STATE) > 0 else other(line) for line in io.BytesIO(lines)]
+        else:
+            ops = decode_lines(lines, self._of_any)
         self._bytes += len(lines)
         self._ops += len(ops)
         return ops
 
 
 @functools.lru_cache(maxsize=100)
-def _decoder(hosts: frozenset[str], values_as_text: bool) -> Callable[[bytes], list[Op]]:
-    """It knows the names of the hosts, and so makes no copies of them."""
+def _decoders(hosts: frozenset[str]) -> tuple[msgspec.json.Decoder[Op], msgspec.json.Decoder[Op]]:
+    """One for any op, and one for a `state`.  They know the names of the hosts, and so make no copies of them."""
     one_of: Any = Literal
     narrow: Any = _NarrowOp
-    value = msgspec.Raw if values_as_text else Any
-    kind = narrow[int | one_of[(*NO_HOSTS, *hosts)], value, one_of[tuple(hosts)]]
-    return msgspec.json.Decoder(kind).decode_lines
+    host = one_of[tuple(hosts)]
+    return (
+        msgspec.json.Decoder(narrow[int | one_of[(*NO_HOSTS, *hosts)], str, Any, host]),
+        msgspec.json.Decoder(narrow[host, Literal["state"], State, host]),
+    )

@@ -24,7 +24,7 @@ class Electorate:
         self.quorums = run.quorums()
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
-        self._majorities: dict[tuple[int, int, int, int], frozenset[str] | None] = {}
+        self._majorities: dict[int, frozenset[str] | None] = {}
 
     def majority(self, conditions: Conditions, fit: int) -> frozenset[str] | None:
         """The majority that has to have a leader, or None.
@@ -32,8 +32,7 @@ class Electorate:
         They are a quorum of voters, all fit, every pair hears each other both ways, and every other voter is down,
         paused, or cut from all of them in both directions.  There is at most one such set, since two quorums meet.
         """
-        links = self.effects.links
-        situation = (fit, conditions.gone, conditions.possible & links, conditions.sure & links)
+        situation = conditions.situation | fit
         if situation not in self._majorities:
             if len(self._majorities) > REMEMBERED_MAX:
                 self._majorities.clear()

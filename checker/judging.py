@@ -21,9 +21,22 @@ from collections.abc import Callable, Sequence
 from checker.availability import Availability
 from checker.history import Op, Process
 from checker.promises.base import EVERY_STATE, OF_LEADERS, OF_MEMORY, OF_THE_WORLD, OfReports, Promise, of_reports
-from checker.vocabulary import EVERY, Started, State, Stopped
+from checker.vocabulary import EVERY, Granted, Started, State, Stopped
 
 Feed = Callable[[Op], None]
+
+
+class _SaidBefore:
+    """What the next state of a host is compared with."""
+
+    def __init__(self) -> None:
+        self.leads = False
+        """Its last `state`, `started` or `stopped` was a state as LEADING."""
+        self.known = False
+        """Its last report was a state, with the epochs and the vote below."""
+        self.accepted: int | None = None
+        self.current: int | None = None
+        self.granted: Granted | None = None
 
 
 class Judging:
@@ -41,20 +54,17 @@ class Judging:
         self._of_leaders = _feeds(reported, OF_LEADERS)
         self._of_memory = _feeds(reported, OF_MEMORY)
         self._of_the_world = _feeds(reported, OF_THE_WORLD)
-        self._last: dict[Process, State] = {}
-        """The last state of each host since it started or stopped."""
-        self._leaders: set[Process] = set()
-        """The hosts whose last `state`, `started` or `stopped` was a state as LEADING."""
+        self._said: dict[Process, _SaidBefore] = {host: _SaidBefore() for host in world.run.ensemble}
 
     def feed(self, op: Op) -> None:
         """Takes an op that is no `state`, after the world has."""
-        host, kind = op.process, type(op.value)
-        if host in self._last:
-            del self._last[host]
-        if host in self._leaders and (kind is Started or kind is Stopped):
-            self._leaders.remove(host)
-            for feed in self._of_leaders:
-                feed(op)
+        said, kind = self._said.get(op.process), type(op.value)
+        if said is not None:
+            said.known = False
+            if said.leads and (kind is Started or kind is Stopped):
+                said.leads = False
+                for feed in self._of_leaders:
+                    feed(op)
         for feed in self._feeds[kind]:
             feed(op)
 
@@ -65,19 +75,14 @@ class Judging:
                 feed(op)
         for feed in self._every:
             feed(op)
-        host = op.process
-        if state.role == "LEADING" or host in self._leaders:
-            (self._leaders.add if state.role == "LEADING" else self._leaders.remove)(host)
+        said, leads = self._said[op.process], state.role == "LEADING"
+        if leads or said.leads:
+            said.leads = leads
             for feed in self._of_leaders:
                 feed(op)
-        last = self._last.get(host)
-        if (
-            last is None
-            or state.accepted_epoch != last.accepted_epoch
-            or state.current_epoch != last.current_epoch
-            or state.granted != last.granted
-        ):
-            self._last[host] = state
+        accepted, current, granted = state.accepted_epoch, state.current_epoch, state.granted
+        if not said.known or accepted != said.accepted or current != said.current or granted != said.granted:
+            said.known, said.accepted, said.current, said.granted = True, accepted, current, granted
             for feed in self._of_memory:
                 feed(op)
 

@@ -8,19 +8,19 @@ Two orders, because clients run in the controller and share its clock, while rep
 controller divides the ops of clients: those that follow a `phase` belong to it.
 
 Clients' ops are nearly all of a history, so `durability` takes them many at a time, in one loop (`feed_clients`).  The
-others wait until there were `TOGETHER` ops of all kinds: one by one, between those of clients, each would find the
-processor's caches cold.  No verdict depends on how many ops come at a time.
+others wait until there are `TOGETHER` of them.  One by one, each would find the processor's caches cold; many more
+would not fit into them.  No verdict depends on how many ops come at a time.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Iterator, Sequence
 
 from checker import vacuity
 from checker.availability import Availability
-from checker.conversion import check_unknown, typed, typed_state
+from checker.conversion import UsualReports, check_unknown, typed
+from checker.electorate import Electorate
 from checker.history import Op, Ordered
 from checker.judging import Judging
 from checker.promises.base import Promise
@@ -53,8 +53,8 @@ PROMISES: tuple[Callable[[Availability], Promise], ...] = (
 )
 """In the order of `checker.names`."""
 
-TOGETHER = 40_000
-"""Number of ops after which those of servers, nemesis and controller among them go to the promises."""
+TOGETHER = 4000
+"""Number of ops of servers, nemesis and controller after which those that are old enough go to the promises."""
 
 
 AFTER_END = 'an op after "end", which is the last op of a run; take it out, or put "end" last'
@@ -66,12 +66,15 @@ class Routing:
     def __init__(self, knowledge_ends: int = FOR_EVER) -> None:
         self.knowledge_ends = knowledge_ends
         self.run: RunOp | None = None
+        self._usual: UsualReports | None = None
         self.world: Availability | None = None
         self.happened = vacuity.Happened()
         self.durability: Durability | None = None
         """The promise about clients, which all groups share."""
         self.judging: dict[str | None, Judging] = {}
         """By group; under None the one that has no name, or, in a run with groups, what concerns them all."""
+        self._electorates: dict[int, Electorate] = {}
+        """By their voters: groups with the same members share what was worked out."""
         self._common: list[Op] = []
         """In a run with groups: the ops that concern them all, for a group that is made later."""
         self.phase: str | None = None
@@ -79,11 +82,13 @@ class Routing:
         self.waiting: list[Op] = []
         """Ops that are not clients', not yet typed and sorted."""
         self.order = Ordered()
+        self._sorted = 0
+        """Number of ops that were sorted since some were handed over."""
         self.ended = False
         """The file has reached the `end` op."""
         self.ops = 0
         self.at = 0
-        """The index of the op that was typed last, or that is at fault."""
+        """The index of the op that is at fault."""
         self.unknown_f: Counter[str] = Counter()
         self.unreadable: Counter[str] = Counter()
         """Host -> how many of its lines could not be used."""
@@ -92,19 +97,16 @@ class Routing:
 
     def feed(self, ops: Sequence[Op]) -> None:
         """Takes the next ops.  Raises ValueProblem when the value of the op `at` is not right."""
-        rest, left = iter(ops), len(ops)
-        while left:
-            some = min(left, TOGETHER - self.ops % TOGETHER)
-            self._divide(rest if some == left else islice(rest, some))
-            self.ops += some
-            left -= some
-            if self.ops % TOGETHER == 0:
-                self.pass_on()
+        self._divide(iter(ops))
+        self.ops += len(ops)
         self._sort()
+        if self._sorted >= TOGETHER:
+            self.pass_on()
 
     def pass_on(self) -> None:
         """Hands over the ops that are old enough to be in their order, however few they are."""
         self._sort()
+        self._sorted = 0
         self._hand_over(self.order.pop_ready())
 
     def drain(self) -> None:
@@ -132,11 +134,12 @@ class Routing:
     def _sort(self) -> None:
         """Gives the waiting ops typed values, and their places in the order of time."""
         waiting, self.waiting = self.waiting, []
+        self._sorted += len(waiting)
         for op in waiting:
-            self.at = op.index
-            if op.f == "state" and self.run is not None and not self.ended and typed_state(op, self.run):
+            if self._usual is not None and not self.ended and self._usual.typed(op):
                 self.order.push(op)
             else:
+                self.at = op.index
                 self._take(op)
 
     def _take(self, op: Op) -> None:
@@ -168,7 +171,7 @@ class Routing:
             self.order.push(op)
 
     def _begin(self, run: RunOp) -> None:
-        self.run = run
+        self.run, self._usual = run, UsualReports(run)
         self.world = world = Availability(run, self.knowledge_ends)
         promises = [promise(world) for promise in PROMISES]
         self.durability = next(promise for promise in promises if isinstance(promise, Durability))
@@ -180,7 +183,10 @@ class Routing:
         """It is judged from the beginning of the run."""
         assert self.run is not None
         assert self.world is not None
+        assert self._usual is not None
+        self._usual.groups[group] = group
         world = Availability(self.run.of_group(group), self.knowledge_ends)
+        world.electorate = self._electorates.setdefault(world.electorate.voters, world.electorate)
         promises = [promise(world) for promise in PROMISES if promise is not Durability]
         judging = self.judging[group] = Judging(world, promises)
         for op in self._common:
@@ -198,22 +204,25 @@ class Routing:
         """Those of all groups."""
         return [promise for judging in self.judging.values() for promise in judging.promises]
 
-    def _hand_over(self, ops: Iterable[Op]) -> None:
+    def _hand_over(self, ops: list[Op]) -> None:
         judging, counted = self.judging, self.happened.takes
+        groups = list(judging.values())
         in_groups = self.run is not None and self.run.groups is not None
         for op in ops:
             value = op.value
             if type(value) is State:
                 judging[value.group].state(op, value)
             elif type(value) is OnDisk:
-                judging[value.group].world.feed(op)
-                judging[value.group].feed(op)
+                group = judging[value.group]
+                group.world.feed(op)
+                group.feed(op)
             else:
-                for group in judging.values():
-                    if op.time >= group.world.picture_due:
+                time = op.time
+                for group in groups:
+                    if time >= group.world.picture_due:
                         group.world.take_picture(op)
                 changed = judging[None].world.conditions.feed(op)
-                for group in judging.values():
+                for group in groups:
                     group.world.follow(op, changed)
                     group.feed(op)
                 if in_groups:

@@ -7,10 +7,12 @@ does not say differs from nothing (`agree`).
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from checker.vocabulary import RunOp, State
 
-FOR_EVER = 1 << 62
+FOR_EVER: Final = (1 << 62) - 1
+"""The greatest number that compiled code keeps in a machine word."""
 
 Serves = tuple[int | None, int | None]
 """The leader's sid and epoch."""

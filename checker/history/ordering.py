@@ -36,6 +36,18 @@ LATE_MAX = 100
 """Maximum number of late ops that are kept."""
 
 
+class _Reached:
+    """How far the ops of one process have come by its own clock, in ns."""
+
+    def __init__(self, host_time: int, key: int) -> None:
+        self.pushed = host_time
+        """The greatest `host_time` so far."""
+        self.key = key
+        """The key of that op."""
+        self.given = -(1 << 62)
+        """The greatest `host_time` that was given out."""
+
+
 class Ordered:
     """Sorts a stream of ops by `time` over a bounded window: `push` each, `pop_ready` after it, `pop_all` last."""
 
@@ -53,20 +65,19 @@ class Ordered:
         self._ready: list[Op] = []
         self._now = -(1 << 62)
         self._given = -(1 << 62)
-        self._last: dict[Process, tuple[int, int]] = {}
-        """The greatest `host_time` of each process, and the key of that op."""
-        self._given_last: dict[Process, int] = {}
-        """The greatest `host_time` of each process that was given out."""
+        self._reached: dict[Process, _Reached] = {}
 
     def push(self, op: Op) -> None:
         """Takes the next op of the file."""
         key, host_time, keys = op.time, op.host_time, self._keys
         if host_time is not None:
-            last = self._last.get(op.process)
-            if last is None or host_time >= last[0]:
-                if last is not None and key < last[1]:
-                    key = last[1]
-                self._last[op.process] = (host_time, key)
+            reached = self._reached.get(op.process)
+            if reached is None:
+                self._reached[op.process] = _Reached(host_time, key)
+            elif host_time >= reached.pushed:
+                if key < reached.key:  # noqa: PLR1730 - twice as fast as max
+                    key = reached.key
+                reached.pushed, reached.key = host_time, key
         if key >= self._now:
             self._now = key
             keys.append(key)
@@ -100,8 +111,11 @@ class Ordered:
         """Gives out the ops before this place."""
         if end == self._first:
             return
-        ops, last = self._held[self._first : end], self._given_last
-        self._ready += ops
+        ops = self._held[self._first : end]
+        if self._ready:
+            self._ready += ops
+        else:
+            self._ready = ops  # a copy would fetch each op from memory once more
         self._given = max(self._given, self._keys[end - 1])
         self._first = end
         if end > TOGETHER:
@@ -110,8 +124,9 @@ class Ordered:
         for op in ops:
             host_time = op.host_time
             if host_time is not None:
-                if host_time >= last.get(op.process, host_time):
-                    last[op.process] = host_time
+                reached = self._reached[op.process]
+                if host_time >= reached.given:
+                    reached.given = host_time
                 else:
                     self._note_late(op)
 

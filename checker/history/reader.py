@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, cast
 
-from checker.history.op import NO_OP, TIME_MAX, Op, decode, decoder, why_no_json
+from checker.history.op import NO_OP, TIME_MAX, Op, decode, decode_lines, why_no_json
 
 LINE_BYTES_MAX = 16 << 20
 """Maximum length of a line.  A file without newlines is not read into memory as one line."""
@@ -115,7 +115,7 @@ class History(Iterable[Op]):
         """The last line was cut, and left out."""
         self.missing = 0
         """How many indexes are missing."""
-        self.decode_lines: Callable[[bytes], list[Op]] = decoder.decode_lines
+        self.decode_lines: Callable[[bytes], list[Op]] = decode_lines
         """Tried first on all that is read.  What it refuses is read as any op."""
 
     def __iter__(self) -> Iterator[Op]:
@@ -194,10 +194,7 @@ class History(Iterable[Op]):
 
     def _decode(self, whole: bytes, first_line: int) -> list[Op]:
         try:
-            ops = self.decode_lines(whole)
-            # decode_lines passes over blank lines.  To count them this way takes half as long as `whole.count(b"\n")`.
-            if len(ops) == len(whole) - len(whole.replace(b"\n", b"")):
-                return ops
+            return self.decode_lines(whole)
         except NO_OP:
             pass  # find the line, or the field that is new to us
         return [self._decode_line(text, first_line + n) for n, text in enumerate(whole[:-1].split(b"\n"))]

@@ -42,7 +42,7 @@ Memory: the windows and the states (at most 200 of a server) of the last four mi
 from __future__ import annotations
 
 from collections import deque
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from checker.availability import Availability
 from checker.history import Op
@@ -50,7 +50,7 @@ from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Result, Violatio
 from checker.servers import FOR_EVER, Servers
 from checker.vocabulary import EVERY, RunOp
 
-ACTS = ("majority", "everyone")
+ACTS: Final = ("majority", "everyone")
 
 SETTLED_NS = 120 * 1_000_000_000
 """After this time nothing more is learned of an instant.  A report that may tell of an earlier one withdraws all
@@ -134,7 +134,7 @@ class Convergence:
             if self.window is not None and len(self.window.pictures) < VIOLATIONS_MAX:
                 self.window.pictures.append(Picture(op.time, *world.before))
             world.before = None
-        if op.f != "state" and self.window is not None and world.overtakes_a_stop(op, self.window.opened):
+        if self.window is not None and op.f != "state" and world.overtakes_a_stop(op, self.window.opened):
             self._close(op.earliest, op.index)
             self._majority = None
         if self._majority is not world.majority:

@@ -44,23 +44,25 @@ class Epochs:
 
     def feed(self, op: Op) -> None:
         value = op.value
-        host, accepted, current = op.process, value.accepted_epoch, value.current_epoch
+        accepted: int | None = value.accepted_epoch
+        current: int | None = value.current_epoch
         if accepted is None and current is None:
             return
         self.reports += 1
+        host, index = op.process, op.index
         last = self.last.get(host)
         if last is None:
             last = self.last[host] = Reported()
         if accepted is not None:
             if accepted < last.accepted:
                 self._fell(op, host, "accepted", last.accepted, last.accepted_op, accepted)
-            last.accepted, last.accepted_op = accepted, op.index
+            last.accepted, last.accepted_op = accepted, index
         if current is not None:
             if current < last.current:
                 self._fell(op, host, "current", last.current, last.current_op, current)
-            last.current, last.current_op = current, op.index
+            last.current, last.current_op = current, index
             if accepted is None and current > last.accepted:
-                last.accepted, last.accepted_op = current, op.index  # it is at least that, though it was not reported
+                last.accepted, last.accepted_op = current, index  # it is at least that, though it was not reported
             if accepted is not None and current > accepted:
                 message = f"{host} has current epoch {current}, above its accepted epoch {accepted} (op {op.index})"
                 self.violations.add(message, [op.index], [str(host)], self.world.faults_now(), op.time)

@@ -22,16 +22,16 @@ from checker.availability import Availability
 from checker.history import Op, Process
 from checker.promises.base import OF_MEMORY, Result, Violations, unreported
 from checker.promises.votes import in_words, keeps
-from checker.vocabulary import Granted, OnDisk, Started, State, Stopped
+from checker.vocabulary import OnDisk, Started, State, Stopped
 
 
 class _LastSaid:
-    """What a server reported last, each with its op, and whether it has stopped since."""
+    """The last ops in which a server reported each thing, and whether it has stopped since."""
 
     def __init__(self) -> None:
-        self.accepted: tuple[int, int] | None = None
-        self.current: tuple[int, int] | None = None
-        self.granted: tuple[Granted, int] | None = None
+        self.accepted: Op | None = None
+        self.current: Op | None = None
+        self.granted: Op | None = None
         self.stopped = False
 
 
@@ -60,25 +60,25 @@ class StoredAsReported:
         if said.stopped:
             return
         if value.accepted_epoch is not None:
-            said.accepted = (value.accepted_epoch, op.index)
+            said.accepted = op
         if value.current_epoch is not None:
-            said.current = (value.current_epoch, op.index)
+            said.current = op
         if kind is State and value.granted is not None:
-            said.granted = (value.granted, op.index)
+            said.granted = op
 
     def _compare(self, op: Op, disk: OnDisk, said: _LastSaid) -> None:
         comparable = False
-        for which, reported, found in (
-            ("accepted", said.accepted, disk.accepted_epoch),
-            ("current", said.current, disk.current_epoch),
-        ):
-            if reported is not None and found is not None:
-                comparable = True
-                if found < reported[0]:
-                    self._lost(op, f"{which} epoch {reported[0]}", reported[1], str(found))
+        if said.accepted is not None and disk.accepted_epoch is not None:
+            comparable = True
+            if disk.accepted_epoch < (epoch := said.accepted.value.accepted_epoch):
+                self._lost(op, f"accepted epoch {epoch}", said.accepted.index, str(disk.accepted_epoch))
+        if said.current is not None and disk.current_epoch is not None:
+            comparable = True
+            if disk.current_epoch < (epoch := said.current.value.current_epoch):
+                self._lost(op, f"current epoch {epoch}", said.current.index, str(disk.current_epoch))
         if said.granted is not None and disk.granted is not None:
             comparable = True
-            vote, at = said.granted
+            vote, at = said.granted.value.granted, said.granted.index
             if not keeps(vote, disk.granted):
                 run = self.world.run
                 self._lost(op, f"that it granted {in_words(vote, run)}", at, in_words(disk.granted, run))

@@ -35,7 +35,7 @@ class UniqueLeader:
 
     def feed(self, op: Op) -> None:
         value, host = op.value, op.process
-        if type(value) is not State or not value.is_established or value.epoch is None:
+        if type(value) is not State or not value.established or value.epoch is None:
             if host in self.leads and not (
                 type(value) is State and value.is_silent and value.epoch in (None, self.leads[host])
             ):

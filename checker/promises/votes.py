@@ -45,21 +45,25 @@ class Votes:
     def __init__(self, world: Availability) -> None:
         self.world = world
         self.violations = Violations(self.name)
-        self.last: dict[tuple[Process, type], tuple[Granted, int]] = {}
-        """By server, and by whether it or its disk says so: the last vote, and the op that reported it."""
+        self.said: dict[Process, Op] = {}
+        """By server, the last `state` with a vote."""
+        self.on_disk: dict[Process, Op] = {}
+        """By server, the last `stored` with a vote."""
         self.given = 0
 
     def feed(self, op: Op) -> None:
-        vote = op.value.granted
+        value = op.value
+        vote = value.granted
         if vote is None:
             return
-        of = (op.process, type(op.value))
-        last = self.last.get(of)
-        self.last[of] = (vote, op.index)
-        if last is None or vote != last[0]:
+        host, reports = op.process, self.on_disk if type(value) is OnDisk else self.said
+        last = reports.get(host)
+        reports[host] = op
+        before = vote if last is None else last.value.granted
+        if last is None or vote != before:
             self.given += vote.to != "nobody"
-            if last is not None and not keeps(last[0], vote):
-                self._lost(op, *last, vote)
+            if last is not None and not keeps(before, vote):
+                self._lost(op, before, last.index, vote)
 
     def _lost(self, op: Op, before: Granted, at: int, vote: Granted) -> None:
         run, host = self.world.run, str(op.process)
@@ -68,5 +72,6 @@ class Votes:
         self.violations.add(message, [at, op.index], [host], self.world.faults_now(), op.time)
 
     def finish(self) -> Result:
-        result = self.violations.result({"votes": self.given})
-        return result if self.last else unreported(self.name, "no server reported to whom it granted an epoch")
+        if not (self.said or self.on_disk):
+            return unreported(self.name, "no server reported to whom it granted an epoch")
+        return self.violations.result({"votes": self.given})

@@ -2,7 +2,7 @@
 
 The model.  mypyc makes of typed modules extension modules that do what the sources do.  `make compiled` puts them
 below `build/compiled`, each in its package's folder, beside a stamp of the sources that they were made of.  Only the
-processes of a pool take them (`harness.simulator.worker`): there most seeds are run.  The rules:
+processes of a pool take them (`harness.simulator.worker`), where most seeds are run, and `onethrone check`.  The rules:
 
 1.  Never stale: where a source, the Python or the machine is not what the stamp says, the sources are run.
 2.  All or none: the modules know each other's classes, so a process that has imported one source stays with them.
@@ -16,6 +16,7 @@ processes of a pool take them (`harness.simulator.worker`): there most seeds are
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import os
 import shutil
@@ -57,6 +58,9 @@ ONE_BASE = {
 }
 """What is written otherwise in a source before it is compiled, and how."""
 
+GARBAGE_MAX = 50_000
+"""Maximum number of new objects before the first garbage is collected.  Python's own 700 costs 2.4 % of a seed."""
+
 SWITCH = "ONETHRONE_COMPILED"
 _BUILT = _ROOT / "build" / "compiled"
 
@@ -70,6 +74,13 @@ def use() -> bool:
     sys.path.append(str(_BUILT))  # what they share lies at its top
     sys.meta_path.insert(0, _Finder())
     return True
+
+
+def collect_seldom() -> None:
+    """For a process that only computes: what is loaded by now is never garbage, and the rest may wait."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(GARBAGE_MAX, 20, 100)
 
 
 class _Finder(MetaPathFinder):
@@ -132,6 +143,9 @@ def build() -> None:
     os.chdir(_copied(making / "sources"))
     sources = [str(_source(module).relative_to(_ROOT)) for module in MODULES]
     extensions = mypycify(sources, opt_level="3", debug_level="0", multi_file=True, target_dir=str(making / "c"))
+    for extension in extensions:  # calls go straight to their functions, and not by the linker's table
+        extension.extra_compile_args = [*extension.extra_compile_args, "-fno-semantic-interposition", "-fno-plt"]
+        extension.extra_link_args = ["-Wl,-Bsymbolic"]
     command = Distribution({"ext_modules": extensions}).get_command_obj("build_ext")
     command.build_lib, command.build_temp, command.parallel = str(making), str(making / "o"), os.cpu_count()
     command.ensure_finalized()

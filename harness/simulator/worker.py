@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import os
 import signal
 import threading
@@ -10,9 +9,6 @@ from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context, parent_process
 
 from harness.simulator import compiled
-
-GARBAGE_MAX = 50_000
-"""Maximum number of new objects before the first garbage is collected.  Python's own 700 costs 2.4 % of a seed."""
 
 
 def make_processes(jobs: int) -> ProcessPoolExecutor:
@@ -25,15 +21,13 @@ def make_processes(jobs: int) -> ProcessPoolExecutor:
 
 
 def _prepare() -> None:
-    """Ctrl-C is for the sweep, whose death is ours too; and what is loaded by now is no garbage, ever."""
+    """Ctrl-C is for the sweep, whose death is ours too."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_die_with_parent, daemon=True).start()
     compiled.use()
     from harness.simulator import run  # noqa: F401 - so that it is loaded by now
 
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(GARBAGE_MAX, 20, 100)
+    compiled.collect_seldom()
 
 
 def _die_with_parent() -> None:

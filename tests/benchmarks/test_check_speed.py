@@ -6,12 +6,15 @@ times of processes of their own, taken by turns, each the best of some.
 
 from __future__ import annotations
 
+import json
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from harness.simulator import compiled
 from tests.benchmarks import many_groups, night
 
 OPS = 10_000_000
@@ -70,21 +73,42 @@ def test_a_history_of_ten_million_ops_is_checked_in_little_memory_and_little_mor
 
 STATES = 3_000_000
 
-RATIO_OF_GROUPS_MAX = 8
-"""A state goes to the world and to up to nine promises, and a fault to those of every group.  Measured on
-126,360 states of 40 groups, on a busy machine: 6.7 and 7.2."""
+RATIO_OF_GROUPS_MAX = 400_000 / 150_000
+"""150,000 ops a second are asked for.  The machine that decodes 1,300,000 ops of clients decodes 400,000 of these."""
+
+COMMAND = """
+import re, sys, time
+from harness.cli import main
+try:
+    main()
+finally:
+    peak_kb = int(re.search(r"VmHWM:\\s+(\\d+)", open("/proc/self/status").read())[1])
+    print(time.process_time(), peak_kb / 1024, file=sys.stderr)
+"""
+
+
+def measure_command(history: Path, switch: str) -> tuple[float, float]:
+    """Ops a second and the most memory in MB of `onethrone check`, from its start to its end."""
+    words = [sys.executable, "-c", COMMAND, "check", "--json", str(history)]
+    environment = os.environ | {compiled.SWITCH: switch}
+    done = subprocess.run(words, env=environment, capture_output=True, check=True, timeout=600)
+    took_s, mb = map(float, done.stderr.split())
+    return json.loads(done.stdout)["run"]["ops"] / took_s, mb
 
 
 @pytest.mark.benchmark
 @pytest.mark.timeout(1800)
-def test_a_history_of_three_million_states_of_many_groups_is_checked_in_little_memory(tmp_path: Path) -> None:
+def test_three_million_states_of_many_groups_are_checked_in_little_memory_and_time(tmp_path: Path) -> None:
     history = tmp_path / "history.jsonl"
     counts = many_groups.write(history, STATES)
-    decoding, checking, mb = compare(history, 1)
+    turns = [(measure(DECODE, history)[0], *measure_command(history, "yes")) for _ in range(3)]
+    decoding, checking, mb = map(max, zip(*turns, strict=True))
+    by_sources, mb_of_sources = measure_command(history, "no")
     history.unlink()
     print(
-        f"\n{counts.total():,} ops of {many_groups.GROUPS} groups: decoding {decoding:,.0f} ops/s, "
-        f"checking {checking:,.0f} ops/s, ratio {decoding / checking:.2f}, {mb:.0f} MB; {counts.most_common(8)}"
+        f"\n{counts.total():,} ops of {many_groups.GROUPS} groups: decoding {decoding:,.0f} ops/s, checking "
+        f"{' / '.join(f'{turn[1]:,.0f}' for turn in turns)} ops/s, ratio {decoding / checking:.2f}, {mb:.0f} MB; "
+        f"not compiled {by_sources:,.0f} ops/s, {mb_of_sources:.0f} MB; {counts.most_common(8)}"
     )
-    assert mb <= MEMORY_MB_MAX
+    assert max(mb, mb_of_sources) <= MEMORY_MB_MAX
     assert decoding / checking <= RATIO_OF_GROUPS_MAX

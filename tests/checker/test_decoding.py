@@ -8,7 +8,7 @@ import pytest
 
 from checker.decoding import Decoding
 from checker.history import HistoryError
-from checker.history.op import decoder
+from checker.history.op import decode_lines
 from checker.verdict import check
 from checker.vocabulary import EnsembleSettings, RunOp, ServerEntry, State
 from tests.checker.random_histories import random_history
@@ -27,7 +27,7 @@ def in_both_ways(path: Path) -> tuple[str, str]:
         patch.setattr("checker.history.reader._CHUNK_BYTES", 200)
         patch.setattr("checker.decoding.REPORT_BYTES", 0)
         fast = outcome(path)
-        patch.setattr(Decoding, "decode_lines", lambda _, lines: decoder.decode_lines(lines))
+        patch.setattr(Decoding, "decode_lines", lambda _, lines: decode_lines(lines))
         return fast, outcome(path)
 
 
@@ -59,6 +59,10 @@ def test_random_histories_get_the_same_verdict(tmp_path: Path) -> None:
         (b'"sid":1,"role":"FOLLOWING"', b'"sid":2,"role":"FOLLOWING"'),
         (b'"n3","type":"info","f":"state"', b'"n3","type":"ok","f":"state"'),
         (b'"n3","type":"info","f":"state"', b'"n9","type":"info","f":"state"'),
+        (b'"f":"partition","value":{', b'"f":"partition","value":{"f":"state","role":"LOOKING",'),
+        (b'"f":"state"', b'"f": "state"'),
+        (b'\n{"index":9,', b'\n\n{"index":9,'),
+        (b'\n{"index":9,', b'{"index":9,'),
         (b'"f":"partition","value":{', b'"f":"state","value":{"role":"LOOKING",'),
     ],
 )

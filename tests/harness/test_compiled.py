@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import pkgutil
 import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -91,3 +93,24 @@ print(used, compiled.in_use(), world.__file__.endswith(".so"))
 """
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=DEADLINE_S, check=True)
     assert said.stdout.split() == [str(used)] * 3
+
+
+def test_the_command_check_takes_the_compiled_checkers_and_says_the_same() -> None:
+    code = """
+import sys
+from harness.cli import main
+try:
+    main()
+finally:
+    print(sys.modules["checker.routing"].__file__[-3:], file=sys.stderr)
+"""
+    history = Path(__file__).parents[1] / "histories" / "bad-two-leaders-in-one-epoch.jsonl"
+    words = [sys.executable, "-c", code, "check", "--json", str(history)]
+    built, sources = (
+        subprocess.run(
+            words, env=os.environ | {compiled.SWITCH: switch}, capture_output=True, timeout=DEADLINE_S, check=False
+        )
+        for switch in ("yes", "no")
+    )
+    assert (built.stderr, sources.stderr) == (b".so\n", b".py\n")
+    assert (built.returncode, built.stdout) == (1, sources.stdout)
