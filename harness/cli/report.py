@@ -30,8 +30,13 @@ from harness.results.rerun import report_path, rerun_command
     type=click.Path(path_type=Path, dir_okay=False),
     help="The file to write. Default: report.html in the run's folder; for Markdown, standard output.",
 )
+@click.option(
+    "--group",
+    metavar="NAME",
+    help="Show this group on the timeline, in a run with many leaders. Default: the group of the first violation.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
-def report(path: Path, form: str, out: Path | None, as_json: bool) -> None:
+def report(path: Path, form: str, out: Path | None, group: str | None, as_json: bool) -> None:
     """Write a run's HTML report again, and print its path.
 
     \b
@@ -43,12 +48,17 @@ def report(path: Path, form: str, out: Path | None, as_json: bool) -> None:
     """
     from checker.verdict import check
 
+    if group is not None and form == "md":
+        raise UsageError("Markdown has no timeline", where="--group", remedy="Leave out --group or --to md.")
     try:
         if form == "md":
             _markdown(path, out, as_json)
             return
         verdict = check(locate(path))
-        written = write_report(path, verdict, out or report_path(path), rerun_command(folders.meant(path)))
+        if group is not None and group not in verdict.groups:
+            remedy = "The report lists the groups." if verdict.groups else "It has no groups: leave out --group."
+            raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
+        written = write_report(path, verdict, out or report_path(path), rerun_command(folders.meant(path)), group=group)
     except HistoryError as error:
         raise UsageError(
             str(error), remedy="The history is written by `onethrone run`; docs/history.md gives its format."

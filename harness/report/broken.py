@@ -66,31 +66,6 @@ def sentence(verdict: Judged) -> dict[str, Any]:
     }
 
 
-def groups_of(verdict: Judged) -> list[dict[str, Any]]:
-    """A row for each group of a run that has many: those that broke a promise first, then those that are unknown.
-
-    The page draws the servers of the first one, so that is the one of the first violation.
-    """
-    results = [mapping(result) for result in mapping(verdict.get("results")).values()]
-    violations = [v for result in results if result.get("judged") for v in map(mapping, result.get("violations") or ())]
-    first = str(min(violations, key=lambda v: v.get("time") or 0).get("message")) if violations else ""
-    rows = []
-    for name, about in mapping(verdict.get("groups")).items():
-        valid = mapping(about).get("valid")
-        rows.append(
-            {
-                "key": name,
-                "name": visible(name),
-                "word": ("held" if valid else "broken") if isinstance(valid, bool) else "unknown",
-                "broken": texts(mapping(about).get("broken")),
-                "epochs": whole(mapping(about).get("epochs")) or 0,
-                "longest_s": stat("", mapping(about).get("longest_without_leader_s") or 0)[1],
-            }
-        )
-    order = ("broken", "unknown", "held")
-    return sorted(rows, key=lambda row: (order.index(row["word"]), not first.endswith(f"(group {row['key']})")))
-
-
 def promise(result: dict[str, Any], why: dict[str, str]) -> dict[str, Any]:
     """`why`: by promise, its bound in words, or why it is not judged."""
     valid = result.get("valid")

@@ -25,7 +25,6 @@ from harness.report.broken import (
     VIOLATIONS_MAX,
     Judged,
     broken,
-    groups_of,
     led_to,
     promise,
     sentence,
@@ -37,8 +36,9 @@ from harness.report.columns import Strings, compact, mapping, pretty, stat, text
 from harness.report.exchanged import exchanged, undelivered
 from harness.report.explained import why
 from harness.report.faults import FaultRow, Faults
+from harness.report.groups import GroupRows, groups_of
 from harness.report.hearing import hearing
-from harness.report.lanes import US, Lane, Reign, leaderless
+from harness.report.lanes import US, Lane, Reign, leaderless, shared_epochs
 from harness.report.ops import Lines
 from harness.results import files
 
@@ -63,8 +63,9 @@ STORY_MAX = 6_000
 class _Collected:
     """What one pass over the history leaves."""
 
-    def __init__(self, proofs: set[int], group: str | None) -> None:
-        self._group = group
+    def __init__(self, proofs: set[int], groups: GroupRows) -> None:
+        self._groups = groups
+        self.downs: list[tuple[str, int]] = []
         self.strings = Strings(TEXT_BYTES_MAX)
         self.evidence = Strings(EVIDENCE_BYTES_MAX)
         self.lanes: dict[str, Lane] = {}
@@ -85,13 +86,16 @@ class _Collected:
         self.lines.feed(op)
         if op.index in self._wanted:
             self.proofs.append(op)
+        group = self._groups.shown
+        if group is not None:
+            self._groups.feed(op)
         if op.process == "nemesis":
             self.faults.feed(op)
         elif op.process == "controller":
             self._controller(op)
         elif isinstance(op.process, int):
             self.clients.feed(op)
-        elif op.f in ("started", "stopped") or (op.f == "state" and mapping(op.value).get("group") == self._group):
+        elif op.f in ("started", "stopped") or (op.f == "state" and mapping(op.value).get("group") == group):
             self.lane(op.process).feed(op)
 
     def lane(self, host: str) -> Lane:
@@ -116,6 +120,7 @@ class _Collected:
         for fault in self.faults.faults.values():
             if fault.outcome == "verified" and fault.began is not None:
                 for host in fault.takes_down():
+                    self.downs.append((host, fault.began))
                     if host in self.lanes:
                         self.lanes[host].taken_down(fault.began, fault.index, f"{fault.kind} ({fault.id})")
         for lane in self.lanes.values():
@@ -123,9 +128,10 @@ class _Collected:
         self.phases.sort()
 
 
-def build(history: Path, verdict: Judged) -> dict[str, Any]:
+def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str, Any]:
     """The view of the history at `history` (the file, or a run's folder) with its verdict.
 
+    The timeline shows `group`, or else the group of the first violation.
     Raises checker.history.HistoryError when the history cannot be read.
     """
     results = [{"name": name, **mapping(result)} for name, result in mapping(verdict.get("results")).items()]
@@ -137,9 +143,9 @@ def build(history: Path, verdict: Judged) -> dict[str, Any]:
                 if len(proofs) < PROOFS_MAX:
                     proofs.add(index)
     reader = read(history)
-    groups = groups_of(verdict)
-    shown = groups[0]["key"] if groups else None
-    found = _Collected(proofs, shown)
+    accused = groups_of(violations_of(judged, proofs, {}), verdict)
+    groups = GroupRows(verdict, next((name for name in (group, *accused) if name is not None), None))
+    found = _Collected(proofs, groups)
     for op in reader:
         found.feed(op)
     found.finish()
@@ -154,7 +160,9 @@ def build(history: Path, verdict: Judged) -> dict[str, Any]:
     run = _run(found)
     promises = [promise(result, run["why"]) for result in results]
     violations = violations_of(judged, proofs, {f.id: f for f in faults})
-    causes = Causes(found.lanes, found.faults.faults, found.proofs, found.end)
+    if groups.shown is not None:
+        violations = [violation | {"group": name} for violation, name in zip(violations, accused, strict=True)]
+    causes = Causes(found.lanes, found.faults.faults, found.proofs, found.end, groups.shown)
     violations = [violation | causes.of(violation) for violation in violations]
     folder = history if history.is_dir() else history.parent if history.name in NAMES else None
     spans = [_span(v) for v in violations if v["time"] is not None]
@@ -164,17 +172,19 @@ def build(history: Path, verdict: Judged) -> dict[str, Any]:
         for violation in violations[:UNDELIVERED_OF_MAX]:
             if violation["since"] is not None:
                 violation["undelivered"] = undelivered(messages.found, _span(violation), violation["who"])
+    drawn = [violation for violation in violations if violation.get("group") in (None, groups.shown)]
+    links = hearing(history, names, groups.shown, groups.members.get(groups.shown, ()))
     return {
         "run": run,
         "verdict": sentence(verdict),
         "broken": broken(violations, promises),
         "violations": len(violations),
         "story": _story(folder),
-        "led_to": led_to(violations[0], reigns, faults) if violations else [],
+        "led_to": led_to(violations[0], reigns if accused[0] == groups.shown else [], faults) if violations else [],
         "walk": _walk(folder, violations),
         "proofs": _proofs(found.proofs),
         "promises": promises,
-        "groups": groups,
+        "groups": groups.rows(found.downs, violations, found.end),
         "hosts": hosts,
         "reigns": _reigns(reigns, {h["name"]: h for h in hosts}),
         "faults": _faults(faults, found.end),
@@ -190,8 +200,8 @@ def build(history: Path, verdict: Judged) -> dict[str, Any]:
         },
         "elections": elections.distribution(reigns, {f.id: visible(f.kind) for f in faults}),
         "notes": [*_notes(found, reader.notes, verdict), *messages.notes],
-        "data": _data(found, faults, reigns, gaps, violations, hosts)
-        | {"hearing": hearing(history, names), "messages": messages.columns, "ops": found.lines.columns()},
+        "data": _data(found, faults, reigns, gaps, drawn, hosts)
+        | {"hearing": links, "messages": messages.columns, "ops": found.lines.columns()},
         **why(folder, found.end),
     } | ({"complaints": complaints} if (complaints := _complaints(verdict)) else {})
 
@@ -313,9 +323,7 @@ def _in_force(times: list[tuple[int, int, str]], since: int, until: int) -> list
 
 
 def _reigns(reigns: list[Reign], hosts: dict[str, dict[str, str]]) -> dict[str, Any]:
-    holders: dict[int, set[str]] = {}
-    for reign in reigns:
-        holders.setdefault(reign.epoch, set()).add(reign.host)
+    shared = shared_epochs(reigns)
     rows = [
         {
             "epoch": reign.epoch,
@@ -333,7 +341,7 @@ def _reigns(reigns: list[Reign], hosts: dict[str, dict[str, str]]) -> dict[str, 
             "newleader_acks": [visible(s) for s in reign.newleader_acks],
             "empty_before": reign.empty_before,
             "faults": [visible(f) for f in reign.faults],
-            "shared": reign.epoch >= 0 and len(holders[reign.epoch]) > 1,
+            "shared": reign.epoch in shared,
         }
         for reign in reigns
     ]

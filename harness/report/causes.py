@@ -38,6 +38,8 @@ class Causes:
     faults: Mapping[str, FaultRow]
     proofs: list[Op]
     end: int
+    group: str | None = None
+    """The group of the lanes.  They explain nothing that happened in another group."""
 
     def of(self, violation: Row) -> dict[str, Any]:
         """More fields for its row: `cause`, `who` to inspect, and when a lost value was `committed`."""
@@ -46,8 +48,10 @@ class Causes:
         if lanes and violation["promise"] == "durability":
             found |= self._lost(violation, lanes[0])
         elif lanes and violation["since"] is not None and violation["time"] is not None:
-            find = self._no_quorum if violation["promise"] == "stepping-down" else self._no_leader
-            found |= find(violation, lanes)
+            if violation["promise"] == "stepping-down":
+                found |= self._no_quorum(violation, lanes)
+            elif violation.get("group") == self.group:
+                found |= self._no_leader(violation, lanes)
         return found | {"cause": visible(found["cause"])}
 
     def _in_force(self, at: int) -> str:
@@ -87,8 +91,11 @@ class Causes:
         )
         cause = (
             f"The {what} at {clock(first.time)}{f' through {first.server}' if first.server else ''}, "
-            f"under {self._in_force(first.time)}. {lane.host} was {_state(lane, first.time)} then."
+            f"under {self._in_force(first.time)}."
         )
+        if self.group is not None:  # the history does not say which group holds a value
+            return {"cause": cause, "committed": first.time}
+        cause += f" {lane.host} was {_state(lane, first.time)} then."
         later = (t for t in lane.transitions if t.time > first.time and (t.follows(t.epoch) or t.state >= ESTABLISHED))
         if (joined := next(later, None)) is not None:
             cause += f" From {clock(joined.time)} it was {_state(lane, joined.time)}."

@@ -15,29 +15,36 @@ Columns, for the page:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+
+import msgspec
 
 from checker.availability import Availability
 from checker.conversion import typed
 from checker.history import HistoryError, ordered, read
 from checker.vocabulary import RunOp, ValueProblem
 from harness.report.columns import column
+from harness.results.groups import of_group
 
 CHANGES_MAX = 60_000
 """The most changes that are written; what comes later, the page does not know."""
 US = 1_000
 
 
-def hearing(history: Path, hosts: list[str]) -> dict[str, Any]:
-    """The columns.  `until` is where they end early, in microseconds, and None otherwise: they go to the run's end."""
+def hearing(history: Path, hosts: list[str], group: str | None = None, members: Sequence[str] = ()) -> dict[str, Any]:
+    """The columns.  `until` is where they end early, in microseconds, and None otherwise: they go to the run's end.
+
+    In a run with groups, the majority is that of `group`, which has these `members`.
+    """
     place = {host: n for n, host in enumerate(hosts)}
     known = _KnownServer(place)
     until: int | None = 0
     run: RunOp | None = None
     world: Availability | None = None
     try:
-        for op in ordered(read(history)):
+        for op in ordered(read(history) if group is None else of_group(read(history), group, members)):
             if isinstance(op.process, int) or not typed(op, run):
                 continue
             if isinstance(op.value, RunOp) and run is None:
@@ -53,7 +60,7 @@ def hearing(history: Path, hosts: list[str]) -> dict[str, Any]:
                     break
         else:
             until = None
-    except (HistoryError, ValueProblem):
+    except (HistoryError, ValueProblem, msgspec.ValidationError):
         # The verdict says what is wrong with such a history; here it ends.
         until = 0 if world is None else world.now // US
     return known.columns() | {"until": until}

@@ -221,6 +221,12 @@ def leaderless(reigns: Iterable[Reign], end: int) -> list[tuple[int, int]]:
     return gaps
 
 
+def shared_epochs(reigns: Iterable[Reign]) -> set[int]:
+    """The epochs in which more than one server was established."""
+    first: dict[int, str] = {}
+    return {r.epoch for r in reigns if r.epoch >= 0 and first.setdefault(r.epoch, r.host) != r.host}
+
+
 def _vote(vote: Any) -> str:
     """A vote in words: `server 5, zxid 0x200000000, round 3, epoch 2`."""
     if not isinstance(vote, dict):

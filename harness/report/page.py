@@ -35,16 +35,18 @@ def write_report(
     out_path: str | Path,
     rerun_command: str,
     title: str | None = None,
+    group: str | None = None,
 ) -> Path:
     """Writes the report of one run to `out_path`, whole or not at all, and returns that path.
 
     `history_path` is a history file or a run's folder.  `verdict` is what `checker.verdict.check` returns, or the
     object that results.json holds.  `rerun_command` is the shell command that runs it again, shown as it is.  `title`
-    stands in the browser's title and above the verdict; it is the run's name if None.
+    stands in the browser's title and above the verdict; it is the run's name if None.  `group` is the group that the
+    timeline shows, in a run that has many.
 
     Raises checker.history.HistoryError when the history cannot be read, and OSError when the report cannot be written.
     """
-    view = build(Path(history_path), verdict if isinstance(verdict, Mapping) else verdict.to_dict())
+    view = build(Path(history_path), verdict if isinstance(verdict, Mapping) else verdict.to_dict(), group)
     view["run"]["system"] = system_and_version(Path(history_path))
     out = Path(out_path)
     since = "" if view["run"]["simulated"] else began(Path(history_path))  # a simulated run is a function of its seed

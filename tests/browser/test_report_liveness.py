@@ -13,6 +13,7 @@ from tests.browser.conftest import Open
 from tests.browser.stories import S, a_minute
 from tests.browser.test_report_page import lane_point, view
 from tests.checker.story import Story, cut
+from tests.harness.test_report_groups import led, together
 
 
 def without_leader(since: int, until: int) -> dict[str, Any]:
@@ -99,3 +100,18 @@ def test_a_leader_that_cannot_lead_is_drawn_as_such(
     page.wait_for_function("() => window.labels.includes('epoch 1 · n3')")
     labels = {label for label in page.evaluate("() => window.labels") if label.startswith("epoch 1 · n3, ")}
     assert labels == ({f"epoch 1 · n3, {why}"} if why else set())
+
+
+def test_each_group_has_a_row_with_its_elections_and_many_rows_are_folded(open_report: Open, tmp_path: Path) -> None:
+    hostile = "</noscript><img src=x>"
+    stories = {f"s{number}": led(("n1", 1, 1.0)) for number in range(10)}
+    story = together(**stories, **{hostile: led(("n2", 7, 2.0))}, late=led(("n3", 1, 6.0)))
+    page = open_report(tmp_path, story.check(tmp_path).to_dict())
+    expect(page.locator("#timeline-h")).to_have_text("Timeline of group late")
+    rows = page.locator("#groups .group:visible")
+    expect(rows).to_have_count(10)
+    expect(rows.first.locator(".flag")).to_have_count(1)
+    page.get_by_text("2 more groups").click()
+    expect(rows).to_have_count(12)
+    rows.get_by_text(hostile).click()
+    expect(rows.last.locator("td:visible")).to_contain_text(["7", "n2", "2.00 s", "2.000 s", "the end"])

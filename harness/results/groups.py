@@ -1,0 +1,48 @@
+"""One group out of a history with many, for readers that follow one leader (docs/history.md, "Groups")."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+import msgspec
+
+from checker.history import Op
+from checker.vocabulary import GroupOp, RunOp
+
+
+def named_in(message: str, groups: Iterable[str]) -> str | None:
+    """The group that a violation's message ends with; None for a promise of the whole run."""
+    return max((group for group in groups if message.endswith(f" (group {group})")), key=len, default=None)
+
+
+def of_measured_group(ops: Iterable[Op]) -> Iterable[Op]:
+    """The ops as those of a run that has only the last group that was made before the first phase.
+
+    Reads `ops` twice.  Raises msgspec.ValidationError.
+    """
+    last = None
+    for op in ops:
+        if op.f == "phase":
+            break
+        if op.process == "controller" and op.f == "group":
+            last = msgspec.convert(op.value, GroupOp)
+    return ops if last is None else of_group(ops, last.group, last.members)
+
+
+def of_group(ops: Iterable[Op], group: str, members: Collection[str]) -> Iterator[Op]:
+    """The ops as those of a run that has only this group.  Raises msgspec.ValidationError."""
+    for op in ops:
+        value = op.value
+        if op.process == "controller" and op.f == "run":
+            msgspec.convert(value, RunOp)
+            ensemble = {
+                host: {**server, "role": "participant" if host in members else "observer"}
+                for host, server in value["ensemble"].items()
+            }
+            own = {"ensemble": ensemble, "quorum": {"kind": "majority"}, "groups": None}
+            yield msgspec.structs.replace(op, value=value | own)
+        elif op.f in ("state", "stored") and isinstance(value, dict):
+            if value.get("group") == group:
+                yield msgspec.structs.replace(op, value={**value, "group": None})
+        elif op.f != "group":
+            yield op
