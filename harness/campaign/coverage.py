@@ -19,6 +19,8 @@ leader of it was followed by a quorum.  It is put down to the last thing that th
 began: "kill" (the fault came into force), "kill over" (it ended), or "start".  Lengths go into bins of a twentieth of a
 decade, so that a night of them is some hundred numbers; what a quantile gives is right within 6 %.
 
+Where a run has many groups, the states and elections are those of one: the last that was made before the faults.
+
 Everything here adds up: `add` merges the figures of another run.
 
 Example: `read_history(path)` of a run in which the leader was killed once while it led:
@@ -40,6 +42,7 @@ from checker.conversion import typed
 from checker.history import Op, Ordered, read
 from checker.vocabulary import RunOp, Started, State, Stopped, ValueProblem
 from harness.campaign.ranges import Amount, Measure
+from harness.results.groups import of_measured_group
 from nemesis import storm
 from nemesis.faults import KINDS
 from nemesis.targets import WORDS
@@ -157,7 +160,7 @@ class Coverage(msgspec.Struct):
 
 def read_history(path: Path) -> Coverage:
     """Of the history at `path` (the file, or a run's folder).  Raises HistoryError, ValueProblem."""
-    return of(read(path))
+    return of(of_measured_group(read(path)))
 
 
 def of(ops: Iterable[Op]) -> Coverage:

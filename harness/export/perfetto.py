@@ -7,7 +7,7 @@
 What is where, from the top (each is a *process* to the viewer, with *threads* in it):
 
     run         the phases, and an instant for each broken promise
-    servers     a track each: its role, and in it its phase, with all that it reported
+    servers     a track each: its role, and in it its phase, with all that it reported; and one for each of its groups
     faults      a track a kind: from when it may have been in force, and in it, while it surely was, whom it hit
     messages    a track a server: what it sent and what arrived, with an arrow between the two
     clients     a track each: its operations
@@ -25,6 +25,7 @@ The rules:
 from __future__ import annotations
 
 import heapq
+import itertools
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -126,6 +127,9 @@ class _History:
 
     def __init__(self) -> None:
         self.servers: dict[str, _Track] = {}
+        self._groups: dict[str, dict[str, _Track]] = {}
+        """By host and group."""
+        self._tids = itertools.count(_FIRST_TID)
         self.now = 0
         self._phases = _Track(RUN, _PHASES)
         self._faults: dict[str, _Fault] = {}
@@ -148,12 +152,30 @@ class _History:
                 yield from self._phases.show(op.time, [str(value.get("phase"))], value)
         elif op.f in ("state", "started", "stopped"):
             yield from self._server(op.process)
-            yield from self.servers[op.process].show(op.time, _slices(op.f, value), {"op": op.index, **value})
+            yield from self._report(op, op.process, value)
+
+    def _report(self, op: Op, host: str, value: dict[str, Any]) -> Iterator[Event]:
+        track, group = self.servers[host], value.get("group")
+        if op.f != "state":
+            yield from self._leave_groups(host, op.time)
+        elif isinstance(group, str):
+            yield from track.show(op.time, [])
+            tracks = self._groups.setdefault(host, {})
+            if group not in tracks:
+                tracks[group] = _Track(SERVERS, next(self._tids))
+                yield from _thread(SERVERS, tracks[group].tid, f"{host} in {group}")
+            track = tracks[group]
+        yield from track.show(op.time, _slices(op.f, value), {"op": op.index, **value})
+
+    def _leave_groups(self, host: str, ns: int) -> Iterator[Event]:
+        for track in self._groups.get(host, {}).values():
+            yield from track.show(ns, [])
 
     def finish(self) -> Iterator[Event]:
         """Everything that goes on ends where the history does."""
         yield from self._phases.show(self.now, [])
-        for track in self.servers.values():
+        for host, track in self.servers.items():
+            yield from self._leave_groups(host, self.now)
             yield from track.show(self.now, [])
         for fault in self._faults.values():
             yield from fault.end(self.now, 0)
@@ -162,7 +184,7 @@ class _History:
 
     def _server(self, host: str) -> Iterator[Event]:
         if host not in self.servers:
-            tid = _FIRST_TID + len(self.servers)
+            tid = next(self._tids)
             self.servers[host] = _Track(SERVERS, tid)
             yield from _thread(SERVERS, tid, host)
             yield from _thread(MESSAGES, tid, host)
@@ -185,6 +207,7 @@ class _History:
             whom = ", ".join(map(str, hosts)) if isinstance(hosts, list) else name
             yield from fault.begin(op.time, whom, args)
             for host in _taken_down(value):
+                yield from self._leave_groups(host, op.time)
                 if host in self.servers and self.servers[host].open[:1] != ["down"]:
                     yield from self.servers[host].show(op.time, ["down"], {"op": op.index, "reason": fault.kind})
         elif step == "stop" and op.type == "invoke":

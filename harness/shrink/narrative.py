@@ -2,7 +2,8 @@
 
     n3 leads epoch 1; n3 is cut off from n1 and n2; n2 leads epoch 2; n3 still leads epoch 1 without a quorum, ...
 
-It is told from the history alone, in the order of time, up to the first violation of the promise.
+It is told from the history alone, in the order of time, up to the first violation of the promise.  In a run with
+many groups, it names only the leaders of the group that broke the promise.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from checker.counted import counted
 from checker.history import Op, ordered
 from checker.promises.base import Violation
 from checker.verdict import Verdict
+from harness.results.groups import named_in
 from nemesis.faults import KINDS
 from nemesis.wording import after_event, listed
 
@@ -24,6 +26,7 @@ TOLD_MAX = 40
 def story(ops: Iterable[Op], verdict: Verdict, promise: str) -> str:
     """The paragraph.  Without a violation of the promise, the story of the whole run."""
     violation = first_violation(verdict, promise)
+    group = named_in(violation.message, verdict.groups) if violation is not None else None
     told: list[str] = []
     leads: dict[str, int] = {}
     for op in ordered(ops):
@@ -34,7 +37,7 @@ def story(ops: Iterable[Op], verdict: Verdict, promise: str) -> str:
             told.append(fault_in_words(op.f, value))
         elif op.f == "phase" and value.get("phase") in ("everyone", "all"):  # "all" in histories of 0.1
             told.append("everything is healed")
-        elif op.f in ("state", "stopped") and isinstance(op.process, str):
+        elif isinstance(op.process, str) and (op.f == "stopped" or (op.f == "state" and value.get("group") == group)):
             told += _throne(op, value, leads)
     if len(told) > TOLD_MAX:
         told = [*told[: TOLD_MAX // 2], f"({counted(len(told) - TOLD_MAX, 'more event')})", *told[-TOLD_MAX // 2 :]]

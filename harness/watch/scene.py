@@ -8,6 +8,7 @@ of each server, fault and client said.  It is for people who look on: it conclud
 3.  A fault is in force from its `invoke` until its end is verified, or the run's; what did not happen (`fail`) is none.
 4.  It leads whose last report says that it leads an established epoch; of several, the one of the highest epoch.
 5.  What is older than `WINDOW_NS` is forgotten, but for counts: a night costs no more memory than a minute.
+6.  Where a run has many groups, the scene shows the first one that a server reports on.
 
 Example:
 
@@ -115,6 +116,7 @@ class Scene:
         self.system = ""
         self.seed = ""
         self.bug = ""
+        self.group = ""
         self.servers: dict[str, SceneServer] = {}
         self.faults: dict[str, FaultSeen] = {}
         """Those in force, and those that were within the window."""
@@ -265,7 +267,10 @@ class Scene:
                 self._say(op, "server", f"{server.host} is down")
             self._set_up(server, False, op.time)
         elif op.f == "state":
-            self._state(server, op, value)
+            group = _text(value.get("group"))
+            self.group = self.group or group
+            if group == self.group:
+                self._state(server, op, value)
         elif op.f == "healed":
             self._say(op, "server", f"{server.host} undid its faults by itself")
 

@@ -226,6 +226,7 @@ def _head(scene: Scene, now: int, columns: int) -> list[Part]:
         phase = phase.split(":")[0]
     said = f"{seconds // 60:02}:{seconds % 60:02}  {phase}" + (f" · {left_s:.0f} s left" if left_s is not None else "")
     who = f"{scene.system or scene.name}" + (f" · bug {scene.bug}" if scene.bug else "") + f" · seed {scene.seed}"
+    who += f" · group {scene.group}" if scene.group else ""
     gap = columns - 1 - _cells(said) - _cells(who)
     return [(said, BOLD), (" " * gap + who if gap >= 2 else "", DIM)]
 

@@ -22,7 +22,6 @@ complete are unknown.
 from __future__ import annotations
 
 import bisect
-import itertools
 from collections.abc import Iterable
 from itertools import pairwise
 from pathlib import Path
@@ -35,6 +34,7 @@ from checker.conversion import typed
 from checker.history import HistoryError, Op, ordered, read
 from checker.promises.convergence import bound_ns
 from checker.vocabulary import End, FaultOp, Phase, RunOp, Started, State, ValueProblem
+from harness.results.groups import of_measured_group
 
 QUIET_NS = 1_000_000_000
 """The time before a fault in which writes show how often they come."""
@@ -80,11 +80,6 @@ class _FaultAim(msgspec.Struct):
     began: dict[str, Annotated[int, msgspec.Meta(gt=-(1 << 62), lt=1 << 62)]] | None = None
 
 
-class _MeasuredGroup(msgspec.Struct):
-    group: str
-    members: list[str]
-
-
 class _Open:
     """A round that goes on."""
 
@@ -123,33 +118,9 @@ def read_rounds(folder: Path) -> RunRounds:
 def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:
     """The rounds of a history's ops, which are read twice; `run` names the folder."""
     reading = _RoundsReader(run)
-    for op in ordered(_of_one_group(ops)):
+    for op in ordered(of_measured_group(ops)):
         reading.feed(op)
     return reading.finish()
-
-
-def _of_one_group(ops: Iterable[Op]) -> Iterable[Op]:
-    """The ops as those of a run that has the measured group only."""
-    before = itertools.takewhile(lambda op: op.f != "phase", ops)
-    made = [
-        msgspec.convert(op.value, _MeasuredGroup) for op in before if op.process == "controller" and op.f == "group"
-    ]
-    return (one for op in ops if (one := _in_group(op, made[-1].group, made[-1].members)) is not None) if made else ops
-
-
-def _in_group(op: Op, group: str, members: list[str]) -> Op | None:
-    """The op as this group has it; None for one that is about another group."""
-    value = op.value
-    if op.f == "run":
-        msgspec.convert(value, RunOp)
-        ensemble = {
-            host: {**server, "role": "participant" if host in members else "observer"}
-            for host, server in value["ensemble"].items()
-        }
-        return msgspec.structs.replace(op, value={**value, "ensemble": ensemble, "groups": None})
-    if op.f in ("state", "stored") and isinstance(value, dict):
-        return msgspec.structs.replace(op, value={**value, "group": None}) if value.get("group") == group else None
-    return None if op.f == "group" else op
 
 
 class _RoundsReader:
