@@ -75,10 +75,12 @@ _LEVEL = "(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"
 _UNIT = r"[\w.-]+ [\w.@-]+(?:\[\d+\])?: "
 _PREFIX = re.compile(
     r"(?:[\w.-]+ +\| )?(?:"
-    r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+Z "  # docker logs --timestamps
+    r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z "  # docker logs --timestamps
     rf"|\d{{4}}-\d\d-\d\dT[\d:.]+[+-]\d\d:?\d\d {_UNIT}"  # journalctl -o short-iso
     rf"|[A-Z][a-z][a-z] [ \d]\d [\d:.]+ {_UNIT}"  # journalctl, syslog
     rf"|\[ *\d+\.\d+\] {_UNIT}"  # journalctl -o short-monotonic
+    rf"|[A-Z][a-z][a-z] [\d-]+ [\d:]+ [\w+-]+ {_UNIT}"  # journalctl -o short-full
+    rf"|\d+\.\d+ {_UNIT}"  # journalctl -o short-unix
     r")?"
 )
 """What Docker Compose, Docker and journald put before every line, also before those of a stack trace."""
