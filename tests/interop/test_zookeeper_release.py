@@ -46,6 +46,16 @@ def test_a_release_is_copied_to_the_hosts_and_its_version_is_known(tmp_path: Pat
     assert classpath.split(":") == ["/run", *(f"/run/{name}" for name in copied)]
 
 
+@pytest.mark.parametrize("version", ["3.4.14", "3.5.9", "3.6.2"])
+def test_a_fault_can_wait_for_a_phase_only_if_the_release_logs_phases(version: str, tmp_path: Path) -> None:
+    server(tmp_path / "zookeeper.jar", version)
+    jar(tmp_path / "slf4j-log4j12-1.7.25.jar")
+    events = ZooKeeper(ReleaseSettings(jars=str(tmp_path)), ENSEMBLE).events()
+    recording = Path(__file__).parent / "logs" / "recorded" / f"{version}-log4j.log"
+    assert ("vote granted" in events) is ("Peer state changed" in recording.read_text())
+    assert {"looking", "elected"} <= set(events)
+
+
 def test_without_jars_it_is_debians_on_the_hosts() -> None:
     system = ZooKeeper(ReleaseSettings(), ENSEMBLE)
     assert not any(name.startswith("jars/") for name in system.files("n1"))

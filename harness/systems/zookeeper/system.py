@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -44,6 +45,8 @@ _EVENTS = {
     "NEWLEADER acknowledged": (("Learner] - i NEWLEADER ",), ("] - Peer state changed: ", " - synchronization")),
     "serving": (("] - Peer state changed: ", " - broadcast"),),
 }
+_WITHOUT_PHASES = re.compile(r"3\.4\.|3\.5\.\d\b")
+"""Releases up to 3.5.9 never log `Peer state changed`."""
 
 
 class ZooKeeper:
@@ -101,6 +104,8 @@ class ZooKeeper:
 
     def events(self) -> Mapping[str, EventLines]:
         """See `harness.systems.base.Eventful`."""
+        if _WITHOUT_PHASES.match(self._version.get("version", "")):
+            return {event: _EVENTS[event] for event in ("looking", "elected")}
         return _EVENTS
 
     def life(self) -> ZooKeeper:
