@@ -6,7 +6,7 @@
 #   make referee  the checkers against the referee on a million random histories, two hours of two cores
 #   make fuzz    CASES mutated inputs (400,000) over all commands, without a network: about an hour
 #   make night   campaigns with places that fail in every way, RUNS runs: two hours
-#   make findings  the schedules of docs/findings.md, three times each: about 25 minutes
+#   make findings  the schedules of docs/findings.md, three times each: about 30 minutes
 #   make failover  measure the table of docs/failover.md, on a quiet machine: 80 minutes; goes on where it was
 #   make vms     virtual machines as hosts, with every kind of fault: 20 minutes without KVM
 #   make attach  faults on ZooKeeper ensembles that systemd and podman run, and everything as it was after them: 12 minutes

@@ -34,6 +34,11 @@ def backoff(verdict: Verdict) -> bool:
     return "convergence" in verdict.broken and any("had backed off" in note for note in verdict.notes)
 
 
+def stale_zxid(verdict: Verdict) -> bool:
+    """Acknowledged values were lost."""
+    return "durability" in verdict.broken
+
+
 def nats_votes(verdict: Verdict) -> bool:
     """Some server's disk held a vote, and then none in the same term."""
     return "votes" in verdict.broken
@@ -52,6 +57,7 @@ def forgets_term(verdict: Verdict) -> bool:
 FINDINGS: dict[str, Callable[[Verdict], bool]] = {
     "p4394": p4394,
     "backoff": backoff,
+    "stale-zxid": stale_zxid,
     "forgets-term": forgets_term,
     "stale-voter": forgets_term,
     "nats-votes": nats_votes,
