@@ -260,7 +260,7 @@ class Fleet:
         kept = {EVENTS: boots.await_boot(self._hosts.remotes[host], self._folders[host], path)}
         self._put_files(host)
         self._injectors.start_again(host, kept)
-        self._injectors[host].request("start", boots.DEADLINE_S, server=self._server(host)).expect()
+        self._injectors[host].request("start", boots.DEADLINE_S, server=self._server(host), booted=True).expect()
 
     # ---- what hosts say ----------------------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ back everything that the fault holds here, and verifies that; what another fault
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
                 "step_down", "disk", "watch"}}
                 or none: as before
+                with {"booted": true}, what a power cut left of its "disk" is reported first
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
                                                             one that somebody else runs (`nemesis.injector.attached`)
     stop        {"how": "stop" | "kill"}                    end the server for good, by no fault
@@ -88,6 +89,8 @@ class Operations:
                 raise Refused("%s runs already, as process %d" % (old.name, old.who.pid))
             servers[definition["name"]] = ServerProcess(self.host.folder, definition, self.host.notify)
             server = servers[definition["name"]]
+            if request.get("booted"):
+                server.report_disk()
             if definition.get("watch"):
                 self.host.promise_files.watch(server.name, definition["disk"], server.wrote)
         else:

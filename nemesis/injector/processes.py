@@ -168,6 +168,10 @@ class ServerProcess:
             asked=asked or None,
             host_time=time.monotonic_ns(),
         )
+        self.report_disk()
+
+    def report_disk(self) -> None:
+        """Report the files of `disk`, while no process runs."""
         if self.definition["disk"]:
             at = time.monotonic_ns()
             try:

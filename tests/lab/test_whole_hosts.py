@@ -209,6 +209,7 @@ def test_a_host_that_lost_its_power_comes_back_in_the_run_and_serves_again(hosts
     lives = [op for op in ops if op.process == host and op.f in ("started", "stopped")]
     assert [op.f for op in lives[:3]] == ["started", "stopped", "started"]
     assert lives[1].value["how"] == "power"
+    assert any(op.process == host and op.f == "stored" for op in ops[lives[1].index : lives[2].index])
     assert any(op.process == host and op.f == "state" and op.index > lives[2].index for op in ops)
     replay = subprocess.run(
         [*onethrone, "replay", str(tmp_path / "results/latest")],
