@@ -343,7 +343,7 @@ def open_folder() -> Iterator[Path]:
         yield Path(made)
 
 
-def as_a_user(place: Path, sub_ids: str, program: str) -> subprocess.CompletedProcess[str]:
+def as_a_user(place: Path, sub_ids: str, program: str, before: str = ":") -> subprocess.CompletedProcess[str]:
     """Run a program as a user without root, who exists in that process's view of /etc alone when we are root."""
     for name, line in {"passwd": "labuser:x:4242:4242::/tmp:/bin/sh", "group": "labuser:x:4242:"}.items():
         (place / name).write_text(Path("/etc", name).read_text() + line + "\n")
@@ -359,7 +359,7 @@ def as_a_user(place: Path, sub_ids: str, program: str) -> subprocess.CompletedPr
     become = (
         "setpriv --reuid 4242 --regid 4242 --clear-groups" if os.geteuid() == 0 else "unshare --user --map-user=4242"
     )
-    script = f"{mounts}; cd {place}; exec {become} /usr/bin/python3 {place}/program.py"
+    script = f"{mounts}; {before} || exit; cd {place}; exec {become} /usr/bin/python3 {place}/program.py"
     command = ["unshare", "--mount", "sh", "-c", script]
     if os.geteuid() != 0:
         command = ["/usr/bin/python3", f"{place}/program.py"] if sub_ids else ["unshare", "-r", *command[1:]]
@@ -393,8 +393,9 @@ print(lab.directory.exists())
 """
 
 
-def test_a_lab_can_be_made_without_root(open_folder: Path) -> None:
-    done = as_a_user(open_folder, "labuser:300000:65536\n", UNPRIVILEGED)
+@pytest.mark.parametrize("before", [":", "mount -t tmpfs none /var/lib/misc"], ids=["plain", "a mount below /var/lib"])
+def test_a_lab_can_be_made_without_root(open_folder: Path, before: str) -> None:
+    done = as_a_user(open_folder, "labuser:300000:65536\n", UNPRIVILEGED, before)
     assert done.stdout.splitlines() == [
         "['root', 'n1']",
         "['table', 'inet', 'trial']",

@@ -66,6 +66,19 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
         signal.pause()
 
 
+def _rebuild_var_lib() -> None:
+    """Cover /var/lib with a folder that has the same folders, and an empty `onethrone`."""
+    folders = {name for name in os.listdir("/var/lib") if os.path.isdir(f"/var/lib/{name}")} - {"onethrone"}
+    held = {name: os.open(f"/var/lib/{name}", os.O_PATH) for name in folders}
+    linux.mount("tmpfs", "/var/lib", "tmpfs", linux.MS_NOSUID | linux.MS_NODEV, "mode=755")
+    os.mkdir("/var/lib/onethrone")
+    for name, descriptor in held.items():
+        os.mkdir(f"/var/lib/{name}")
+        linux.mount(f"/proc/self/fd/{descriptor}", f"/var/lib/{name}", None, linux.MS_BIND | linux.MS_REC)
+        os.close(descriptor)
+    linux.set_read_only("/var/lib", read_only=True, recursive=True)
+
+
 def _mount_host(own: str) -> None:
     # Held open because /tmp and /root may hide the lab's directory a few lines below.
     held: list[tuple[int, str]] = [
@@ -76,8 +89,11 @@ def _mount_host(own: str) -> None:
     state = os.open(os.path.join(own, "state"), os.O_PATH)
 
     linux.set_read_only("/", read_only=True, recursive=True)
-    # An overlay without an upper layer: all that it does is to give /var/lib the place to mount at.
-    linux.mount("overlay", "/var/lib", "overlay", 0, f"lowerdir=/proc/self/fd/{skeleton}:/var/lib")
+    try:
+        # An overlay without an upper layer: all that it does is to give /var/lib the place to mount at.
+        linux.mount("overlay", "/var/lib", "overlay", 0, f"lowerdir=/proc/self/fd/{skeleton}:/var/lib")
+    except OSError:  # without root, the kernel refuses a layer that has mounts below it, such as Docker's
+        _rebuild_var_lib()
     for descriptor, target in [*held, (state, "/var/lib/onethrone")]:
         if os.path.lexists(target):
             linux.mount(f"/proc/self/fd/{descriptor}", target, None, linux.MS_BIND)
