@@ -25,6 +25,7 @@ What is missing must not accuse.
 *   A violation of `leader-history` that joins two reports is withdrawn when events of its host are missing: what ended
     the first leadership may be among them.
 *   A violation that rests on the order of two reports of one host is withdrawn when reports of that host were late.
+*   Every violation is withdrawn from the start of a fault that `forgets`: no protocol survives a disk that lies.
 *   After a cut, the last 30 s prove no silence (or two leases and 10 s, where the run states its lease): reports of
     that time may have been on their way.
 """
@@ -38,7 +39,7 @@ from checker.availability import Availability
 from checker.counted import counted
 from checker.history import History, Op, Process
 from checker.names import LIVENESS
-from checker.promises.base import Result
+from checker.promises.base import Result, Violation
 from checker.servers import FOR_EVER
 from checker.vocabulary import BOUND_MAX_S, End, FaultOp, RunOp
 
@@ -80,12 +81,21 @@ class Happened:
         self.verified: Counter[str] = Counter()
         """Kind of fault -> how many of them were verified."""
         self.end: End | None = None
+        self.lie: Op | None = None
+        """The start of the first fault that takes back what a server has synced."""
+
+    def excuses(self, violation: Violation) -> bool:
+        """Whether a disk may have lied before it.  The time of a report may be wrong, so its index counts, too."""
+        lie = self.lie
+        return lie is not None and (violation.time >= lie.time or any(op > lie.index for op in violation.ops))
 
     def feed(self, op: Op) -> None:
         value = op.value
         if type(value) is End:
             self.end = value
         elif value.step == "start":
+            if value.forgets and self.lie is None:
+                self.lie = op
             if op.type == "invoke":
                 self.faults[op.f] += 1
             elif op.type == "ok" and value.shown:
@@ -161,6 +171,16 @@ def withdraw(
     result.reasons = result.reasons + shaky
     if not result.violations:
         result.valid, result.more_violations = "unknown", 0
+
+
+def withdraw_after_lie(result: Result, happened: Happened) -> None:
+    """Takes back the violations that a disk may have caused which lied."""
+    excused = [f"not held against it, since a disk lied: {v.message}" for v in result.violations if happened.excuses(v)]
+    if excused:
+        result.violations = [violation for violation in result.violations if not happened.excuses(violation)]
+        result.reasons, result.more_violations = result.reasons + excused, 0
+        if not result.violations:
+            result.valid = "unknown"
 
 
 def too_little(results: Mapping[str, Result], happened: Happened, worlds: Iterable[Availability]) -> list[str]:

@@ -113,6 +113,7 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
         for result in results.values():
             result.judged = result.judged and result.name not in run.unjudged
             vacuity.withdraw(result, judging.world.voters, holes, routing.order.late, hindered)
+            vacuity.withdraw_after_lie(result, happened)
     if run.groups is not None:
         results = groups.in_one(by_group)
     reasons += vacuity.too_little(results, happened, routing.worlds)

@@ -246,6 +246,7 @@ class FaultOp(msgspec.Struct, gc=False):
     hosts: list[str] = []
     effects: list[dict[str, Any]] | None = None
     runs_ordinarily: bool | None = None
+    forgets: bool | None = None
     evidence: dict[str, Any] | None = None
     after: int = msgspec.field(default=0, name="*after")
     """The fault's effects after this step, as a set of the run's `effects`."""
