@@ -47,6 +47,7 @@ from nemesis.kinds.corrupt import Corrupt
 from nemesis.kinds.delay import Delay
 from nemesis.kinds.disk_failing import DiskFailing
 from nemesis.kinds.disk_full import DiskFull
+from nemesis.kinds.disk_lying import DiskLying
 from nemesis.kinds.disk_slow import DiskSlow
 from nemesis.kinds.duplicate import Duplicate
 from nemesis.kinds.flap import Flap
@@ -109,7 +110,7 @@ def register(kind: Kind) -> None:
 for _kind in (Partition(), Flap(), PacketLoss(), Rate(), Slow(), Delay(), Reorder(), Duplicate(), Corrupt(),
               Kill(), Stop(), HostKill(), Pause(), BentClock(), ColdStart(), RollingRestart(), Hold(),
               DiskFull(), LeaderStepsDown(), Freeze(), PowerCut(), HostClockShifted(),
-              DiskSlow(), DiskFailing()):  # fmt: skip
+              DiskSlow(), DiskFailing(), DiskLying()):  # fmt: skip
     register(_kind)
 
 

@@ -27,6 +27,7 @@ from harness.simulator.world import World
 from nemesis.faults import Resolved
 from nemesis.kinds.base import Params
 from nemesis.kinds.clock import JUMP, SKEW, STROBE
+from node.agent.storage import Disk
 from node.protocol.events import StepDown
 
 Evidence = dict[str, Any]
@@ -200,6 +201,29 @@ class SlowDisk(Carrier):
     def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
         host.disk_delay -= round(resolved.fault.params["delay_ms"] * MS)
         done({"write_ms": host.disk_delay / MS})
+
+
+class LyingDisk(Killed):
+    """At the end the server is killed, and started again with the files that it had at the beginning."""
+
+    def __init__(self, stage: Stage) -> None:
+        super().__init__(stage)
+        self._kept: dict[str, dict[str, Disk]] = {}
+        """By host and fault in force: what the disk really holds."""
+
+    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+        kept = self._kept.setdefault(host.name, {})
+        kept[resolved.fault.id] = next(iter(kept.values()), host.disk).copy()
+        done({"write_kept": False})
+
+    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+        host.down[resolved.fault.id] = None
+        if host.process is not None:
+            self.world.kill(host.process)
+        host.disk, host.forgot = self._kept[host.name].pop(resolved.fault.id), True
+        if host.unsynced is not None:
+            host.unsynced.go_back_to(host.disk)
+        super().end(resolved, host, done)
 
 
 class SteppedDown(Carrier):
@@ -461,5 +485,6 @@ CARRIERS: dict[str, type[Carrier]] = {
     "host-clock": HostsTimeWrong,
     "disk-slow": SlowDisk,
     "disk-failing": FailingDisk,
+    "disk-lying": LyingDisk,
 }
 """By kind of fault."""

@@ -49,6 +49,11 @@ class PageCache:
         self._waiting.clear()
         return self._on_disk.copy(), lost
 
+    def go_back_to(self, disk: Disk) -> None:
+        """The disk has lied: this is all that it holds."""
+        self._on_disk = disk.copy()
+        self._waiting.clear()
+
     def _syncs(self, effect: StorageEffect, waiting: list[tuple[int, StorageEffect]]) -> bool:
         """Whether the server brings the effect to the disk, and with it whatever waits for the same file."""
         if isinstance(effect, AppendTxns):

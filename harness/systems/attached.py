@@ -43,6 +43,7 @@ _SENSELESS = {
     "disk-full": "the server's data is on its host's own disk, which is never filled",
     "disk-slow": "the server's data is on its host's own disk, which is never made slow",
     "disk-failing": "the server's data is on its host's own disk, which never has to fail",
+    "disk-lying": "the server's data is on its host's own disk, which is never made to lie",
 }
 
 

@@ -73,6 +73,7 @@ class SoFar:
                 for promise in self._routing.promises
                 if run is not None and promise.name not in run.unjudged and (promise.name in SILENCE) is silent
                 for violation in getattr(promise, "violations", _NONE).kept
+                if not self._routing.happened.excuses(violation)
             ),
             key=lambda violation: violation.time,
         )

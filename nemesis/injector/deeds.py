@@ -25,7 +25,7 @@ from typing import Any, Dict, Generator, List, Optional, Set, Type
 
 from nemesis.injector import abilities, clocks, net, queues, retries, wall_clock
 from nemesis.injector.deed import Deed
-from nemesis.injector.disk_deeds import DiskDeed, FillDeed
+from nemesis.injector.disk_deeds import DiskDeed, FillDeed, LieDeed
 from nemesis.injector.errors import Refused
 from nemesis.injector.host import Host
 from nemesis.injector.processes import Op, ServerProcess
@@ -374,6 +374,7 @@ DEEDS: Dict[str, Type[Deed]] = {
     "pause": PauseDeed,
     "fill": FillDeed,
     "disk": DiskDeed,
+    "lie": LieDeed,
     "kill": KillDeed,
     "ask": AskDeed,
 }

@@ -36,16 +36,16 @@ def create(name: str, table: str) -> str:
     return "/dev/dm-%d" % os.minor(device)
 
 
-def load(name: str, table: str) -> None:
-    """Give the device another table, while it is in use.
+def load(name: str, table: str, synced: bool = False) -> None:
+    """Give the device another table, while it is in use.  `synced`: its file system is written out first.
 
     Resuming a device replaces its table in one step.  So if the injector is killed here, no write waits for ever.
     """
     start, length, target, arguments = table.split(" ", 3)
     spec = _TARGET.pack(int(start), int(length), 0, 0, target.encode())
     _call(_LOAD, name, data=spec + arguments.encode() + b"\0", targets=1)
-    # Neither the file system nor what waits in the old table has to be written first: that may take long, or fail.
-    _call(_SUSPEND, name, _SKIP_LOCKFS | _NO_FLUSH)
+    # To write the file system first, or what waits in the old table, may take long, or fail.
+    _call(_SUSPEND, name, 0 if synced else _SKIP_LOCKFS | _NO_FLUSH)
 
 
 def table_of(name: str) -> str:

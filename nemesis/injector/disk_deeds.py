@@ -1,4 +1,4 @@
-"""Deeds on the disk of the server's data: it is full, slow, or fails.
+"""Deeds on the disk of the server's data: it is full, is slow, fails, or lies.
 
 A server may end because it cannot write.  When the last fault that kept it from that is over, it is started again.
 """
@@ -66,6 +66,8 @@ class DiskDeed(Deed):
         disk, delay_ms = self.host.disk, request.get("delay_ms")
         if disk is None:
             raise Refused("the server's data is on the host's own disk, which is never made slow or broken")
+        if disk.lying:
+            raise Refused("%s makes the disk lie" % disk.lying)
         if request.get("fails"):
             disk.failing.add(request["fault"])
         elif isinstance(delay_ms, (int, float)) and delay_ms > 0:
@@ -105,6 +107,42 @@ class DiskDeed(Deed):
             self.host.disk.delays.clear()
             self.host.disk.failing.clear()
             self.host.disk.put()
+        return {}
+
+
+class LieDeed(Deed):
+    """`lie`: the server's disk acknowledges writes and drops them.
+
+    The kernel's cache hides that.  So the fault ends as a crash would: the server is killed, and the cache is dropped.
+    """
+
+    def begin(self, request: Dict[str, Any]) -> Op:
+        yield from ()
+        disk = self.host.disk
+        if disk is None:
+            raise Refused("the server's data is on the host's own disk, which is never made to lie")
+        if disk.lying or disk.delays or disk.failing:
+            raise Refused("another fault holds the disk of %s" % disk.path)
+        disk.lying = request["fault"]
+        return disk.lie()
+
+    def give_back(self, fault_id: str, again: bool) -> Op:
+        """The fault holds the server down after this, so `KillDeed` starts it again."""
+        disk = self.host.disk
+        if disk is None or disk.lying != fault_id:
+            return {}
+        for server in self.host.servers.values():
+            server.down.add(fault_id)
+            yield from server.kill("kill")
+        return disk.forget()
+
+    def faults(self) -> Set[str]:
+        disk = self.host.disk
+        return {disk.lying} if disk is not None and disk.lying else set()
+
+    def heal(self) -> Op:
+        for fault_id in self.faults():
+            yield from self.give_back(fault_id, False)
         return {}
 
 

@@ -1,4 +1,4 @@
-"""A small disk of our own for a server's data, which can be slow or fail without the host's disk being so.
+"""A small disk of our own for a server's data, which can be slow, fail or lie without the host's disk doing so.
 
 The model.  A file is the disk (a loop device).  Two devices of the kernel's device-mapper are stacked on it, and a file
 system on the upper one is mounted on the data folder before the server's files come there.  A fault loads another table
@@ -14,6 +14,8 @@ The rules:
 2.  Only the mount holds all this.  The devices are marked to be removed with their last user, and the file has no name
     any more.  So unmounting the file system removes everything, and so does a reboot.
 3.  The file system has no journal.  With one, a single failed write would make it read-only until it is mounted again.
+4.  A disk lies by the table `flakey ... drop_writes` in the upper device.  The kernel writes the file system out as it
+    loads that table.  So the disk keeps a whole file system, as it was at that instant.
 """
 
 from __future__ import annotations
@@ -43,6 +45,8 @@ COMMAND_S = 60.0
 """Maximum seconds that one command may take."""
 MOUNT_S = 100.0
 """Maximum seconds to make the disk: a host that is starved needs a minute."""
+
+_DROPPING = ("flakey", "0", "1", "1", "drop_writes")
 
 T = TypeVar("T")
 
@@ -74,6 +78,10 @@ class MappedDisk:
         """By fault: the milliseconds by which it delays each read and write."""
         self.failing: Set[str] = set()
         """Faults that let no write succeed."""
+        self.lying = ""
+        """The fault that makes it drop writes, if there is one."""
+        self._node = ""
+        """The upper device, in /dev."""
 
     def mount(self) -> None:
         """Raises Refused."""
@@ -90,11 +98,14 @@ class MappedDisk:
         _run("mke2fs", "-q", "-t", "ext4", "-O", "^has_journal", "-b", str(BLOCK_BYTES), "-N", "4096", "-E", options,
             below, str(SIZE_BYTES // BLOCK_BYTES - 1))  # fmt: skip
         _run("mount", below, self.path)
+        self._node = below
         os.rmdir(os.path.join(self.path, "lost+found"))  # a server may wonder what that is
         _release(self.place)
 
     def targets(self) -> List[List[str]]:
         """What the faults in force make of the upper and the lower device: a target, and its arguments."""
+        if self.lying:
+            return [list(_DROPPING), ["linear"]]
         delay_ms = round(sum(self.delays.values()))
         return [
             ["delay", str(delay_ms)] if delay_ms else ["linear"],
@@ -112,8 +123,7 @@ class MappedDisk:
     def _write(self) -> Written:
         began, error = time.monotonic(), ""
         try:
-            device = "/dev/dm-%d" % os.minor(os.stat(self.path).st_dev)
-            number = os.open(device, os.O_WRONLY | os.O_DIRECT)
+            number = os.open(self._node, os.O_WRONLY | os.O_DIRECT)
             try:
                 with mmap.mmap(-1, BLOCK_BYTES) as block:  # O_DIRECT wants whole pages
                     began = time.monotonic()
@@ -123,6 +133,42 @@ class MappedDisk:
         except OSError as failure:
             error = failure.strerror or str(failure)
         return Written(round((time.monotonic() - began) * 1000, 3), error)
+
+    def lie(self) -> Dict[str, Any]:
+        """Drop every write from now on.  Returns the evidence.  Raises Refused, OSError."""
+        table = _load(_devices(self.place.name)[0], *_DROPPING, synced=True)
+        if self._keeps_a_write():
+            raise Refused("the disk of %s kept a write" % self.path)
+        return {"table": table, "write_kept": False}
+
+    def forget(self) -> Dict[str, Any]:
+        """Lose what only the kernel's cache has, and keep writes again.  No file may be open.
+
+        Returns the evidence.  Raises Refused, OSError.
+        """
+        with open(self._node, "rb") as device:  # without a user it would be removed
+            run("umount", self.path)
+            os.posix_fadvise(device.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            table = _load(_devices(self.place.name)[0], "linear")
+            run("mount", self._node, self.path)
+        if not self._keeps_a_write():
+            raise Refused("the disk of %s still drops writes" % self.path)
+        self.lying = ""
+        return {"table": table, "write_kept": True}
+
+    def _keeps_a_write(self) -> bool:
+        """Whether a block that was written and synced can be read back, past the cache.  Raises OSError."""
+        content = os.urandom(BLOCK_BYTES)
+        number = os.open(self._node, os.O_RDWR | os.O_DIRECT | os.O_DSYNC)
+        try:
+            with mmap.mmap(-1, BLOCK_BYTES) as block:
+                block.write(content)
+                os.pwrite(number, block, SIZE_BYTES - BLOCK_BYTES)
+                os.lseek(number, SIZE_BYTES - BLOCK_BYTES, os.SEEK_SET)
+                os.readv(number, [block])
+                return block[:] == content
+        finally:
+            os.close(number)
 
 
 def aside(call: Callable[[], T], within_s: float) -> Generator[float, None, T]:
@@ -182,10 +228,10 @@ def _release(place: DiskPlace) -> None:
         os.unlink(place.file)
 
 
-def _load(device: str, target: str, *arguments: str) -> str:
+def _load(device: str, target: str, *arguments: str, synced: bool = False) -> str:
     """Give the device another target, over the same device as before.  Returns the table that the kernel reports."""
     first, sectors, _, below, offset = device_mapper.table_of(device).split()[:5]
-    device_mapper.load(device, " ".join((first, sectors, target, below, offset, *arguments)))
+    device_mapper.load(device, " ".join((first, sectors, target, below, offset, *arguments)), synced)
     table = device_mapper.table_of(device)
     if table.split()[2] != target:
         raise Refused("%s has the table %r after %s was loaded" % (device, table, target))

@@ -19,6 +19,7 @@ back everything that the fault holds here, and verifies that; what another fault
                                                             if it is `mapped`, before any "disk"
     fill        {"fault"}
     disk        {"fault", "delay_ms" | "fails": true}       the disk of that file system is slow, or no write succeeds
+    lie         {"fault"}                                   that disk drops writes; `undo` restarts the server
     ask         {"fault"}                                   run what the server's definition has as "step_down"
     kill        {"fault", "how": "kill" | "stop", "isolate": bool}
     pause       {"fault"}

@@ -123,7 +123,8 @@ def test_a_fault_that_makes_no_sense_is_refused_with_its_field(wrong: dict[str, 
 
 
 def test_kinds_that_spoil_each_other_are_not_in_one_run() -> None:
-    assert apart(["kill", "power-cut", "clock"]) == apart(KINDS.keys() - {"power-cut", "host-clock", "disk-full"}) == []
+    spoiling = {"power-cut", "host-clock", "disk-full", "disk-lying"}
+    assert apart(["kill", "power-cut", "clock"]) == apart(KINDS.keys() - spoiling) == []
     assert [why.split(":")[0] for why in apart(["disk-full", "power-cut", "host-clock", "clock"])] == [
         "power-cut and disk-full cannot be in one run",
         "host-clock and clock cannot be in one run",

@@ -1,0 +1,33 @@
+"""Servers whose disk lies."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from nemesis.kinds.base import Card, OnServers, Params
+
+
+class DiskLying(OnServers):
+    name = "disk-lying"
+    doc = (
+        "The disk of the server's data acknowledges each write and sync, and drops it. At the end the server is "
+        "killed, and started again with the data that it had before. No later violation is held against any server."
+    )
+    needs = "device-mapper"
+    effect = "disk"
+    others = (Card(name, "leader"), Card(name, "follower"))
+    by_default = False
+    on_request = True
+    apart = {
+        "disk-full": "for disk-full a run keeps the servers' data in memory, where no disk can lie",
+        "disk-slow": "a disk is synced before it lies, which takes a slow one too long",
+        "disk-failing": "a disk is synced before it lies, which a failing one cannot be",
+        "power-cut": "for disk-lying a run keeps the servers' data on a disk that a power cut takes with it",
+    }
+    look = "poor"
+    order = {"do": "lie"}
+    begun = ("has a disk that drops its writes", "have disks that drop their writes")
+    over = ("is restarted without the dropped writes", "are restarted without the dropped writes")
+
+    def about(self, params: Params) -> dict[str, Any]:
+        return {"forgets": True}
