@@ -104,14 +104,18 @@ def test_logs_and_journals_come_from_containers_and_replay(run: Path) -> None:
 
 @pytest.mark.parametrize("way", ["down", "kill the creator", "kill the warden", "kill the keeper"])
 def test_nothing_is_left_of_containers_however_they_end(image: Path, tmp_path: Path, way: str) -> None:
+    assert_nothing_is_left("containers", image, tmp_path, way)
+
+
+def assert_nothing_is_left(scheme: str, image: Path, tmp_path: Path, way: str, timeout_s: float = 240) -> None:
     program = Path(__file__).with_name("traces.py")
-    script = f"mount -t sysfs none /sys; exec {sys.executable} {program} '{way}' {tmp_path}/at/lab containers {image}"
+    script = f"mount -t sysfs none /sys; exec {sys.executable} {program} '{way}' {tmp_path}/at/lab {scheme} {image}"
     (tmp_path / "at").mkdir()
     done = subprocess.run(
         isolated(["sh", "-c", script]),
         capture_output=True,
         text=True,
-        timeout=240,
+        timeout=timeout_s,
         check=False,
         env=os.environ | {"PYTHONPATH": str(ROOT)},
     )
@@ -140,10 +144,10 @@ print(lab.directory.exists())
 
 
 def test_containers_can_be_made_without_root(image: Path) -> None:
-    """Of a copy of the image, whose files belong to this user."""
+    """Of a copy of the image, whose files belong to this user, and under a low limit that the user cannot raise."""
     with tempfile.TemporaryDirectory(prefix="onethrone-") as made:
         subprocess.run(["tar", "-C", image, "-cf", f"{made}/image.tar", "."], check=True, timeout=120)
-        done = as_a_user(Path(made), "labuser:300000:65536\n", WITHOUT_ROOT)
+        done = as_a_user(Path(made), "labuser:300000:65536\n", WITHOUT_ROOT, "ulimit -n 4096")
     found = "[b'root', b'n2', b'table', b'inet', b'trial', b'1000', b'SSH-2.0']"
     assert done.stdout.splitlines() == [found, "False"], done.stderr
 

@@ -7,6 +7,7 @@ the keeper's own.  So containers end as other hosts of a lab do, and nobody's `p
 from __future__ import annotations
 
 import os
+import resource
 import socket
 import subprocess
 import time
@@ -18,9 +19,10 @@ TOOL = ("podman", "--runtime=crun", "--cgroup-manager=cgroupfs", "--events-backe
 OPTIONS = (
     # A fault may need network rules and mounts, but no other right that podman does not give.
     *("--detach", "--network=none", "--no-hosts", "--cap-add=NET_ADMIN,NET_RAW,SYS_ADMIN"),
-    # Without the right to raise limits, podman's own defaults are refused.
-    *("--cgroups=disabled", "--ulimit=nofile=16384:16384", "--ulimit=nproc=16384:16384"),
+    "--cgroups=disabled",
 )
+LIMIT = 16384
+"""Maximum number of open files, and of processes, in a container."""
 FOLDER = "containers"
 """In the lab's directory: all that podman keeps."""
 PODMAN = "/run/containers"
@@ -50,6 +52,7 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
         *TOOL,
         *(f"--root={PODMAN}/root", f"--runroot={PODMAN}/run", "--tmpdir=/run/libpod"),
         *("run", f"--name={name}", f"--hostname={name}", f"--pidfile={pid_file}", *OPTIONS),
+        *(_ulimit("nofile", resource.RLIMIT_NOFILE), _ulimit("nproc", resource.RLIMIT_NPROC)),
         *(f"--volume={own}/{here}:{there}" for here, there in VOLUMES.items()),
         *("--rootfs", f"{image}:O", "/usr/sbin/sshd", "-D", "-E", "/var/log/sshd.log"),
     ]
@@ -67,6 +70,13 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
             raise OSError(f"its sshd did not listen within {READY_DEADLINE_S:.0f} s")
         time.sleep(0.005)
     linux.report_ready(report, name, pid)
+
+
+def _ulimit(name: str, which: int) -> str:
+    """The option for a limit that is not above ours: without the right to raise it, podman's default is refused."""
+    _, ours = resource.getrlimit(which)
+    limit = LIMIT if ours == resource.RLIM_INFINITY else min(LIMIT, ours)
+    return f"--ulimit={name}={limit}:{limit}"
 
 
 def _sshd_listens(pid: int) -> bool:
