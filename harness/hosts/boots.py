@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import shlex
 import time
+from collections.abc import Sequence
 from typing import Any
 
 from harness import HostError
@@ -17,6 +18,9 @@ DEADLINE_S = 600.0
 """Maximum seconds for a host to boot.  Without KVM a virtual machine takes 25 s, and on a busy machine minutes."""
 BETWEEN_NS = 1_000_000_000
 """What the clock is taken to go on by from a host's last word before a boot to its first one after it."""
+
+END_BYTES = 4 << 20
+"""Maximum number of bytes of each log that are saved from a power cut.  The kernel writes what is older than 30 s."""
 
 _TIMES = ("sent", "heard", "began", "done", "since", "host_time")
 """The fields of an injector's message that are times of its host's monotonic clock."""
@@ -51,8 +55,16 @@ def boot_id(remote: Remote) -> str:
     return remote.run("cat /proc/sys/kernel/random/boot_id", idempotent=True).text
 
 
-def await_boot(remote: Remote, folder: SharedFolder, path: str) -> tuple[int, int]:
-    """Wait until the host can be used again, and cut the file at `path` after its last whole line.
+def ends_of(folder: SharedFolder, logs: Sequence[str]) -> str:
+    """The ends of these files in the folder, which `await_boot` puts back.  Raises HostError.
+
+    To sync them instead would save some of what the server has failed to sync, too, and hide its bug.
+    """
+    return folder.run(f'cd "$1" && {shlex.join(["python3", "-c", _ENDS, str(END_BYTES), *logs])}')
+
+
+def await_boot(remote: Remote, folder: SharedFolder, path: str, ends: str = "") -> tuple[int, int]:
+    """Wait until the host can be used again, put `ends` back, and cut the file at `path` after its last whole line.
 
     Returns how many lines the file still has, and their bytes.  Raises HostError.
     """
@@ -61,7 +73,7 @@ def await_boot(remote: Remote, folder: SharedFolder, path: str) -> tuple[int, in
         try:
             remote.reconnect()
             folder.make()
-            lines, size = folder.run(f"python3 -c {shlex.quote(_CUT)} {shlex.quote(path)}").split()
+            lines, size = folder.run(f"python3 -c {shlex.quote(_CUT)} {shlex.quote(path)}", ends.encode()).split()
             return int(lines), int(size)
         except UNREACHABLE as error:
             if time.monotonic() > until:
@@ -69,8 +81,26 @@ def await_boot(remote: Remote, folder: SharedFolder, path: str) -> tuple[int, in
             time.sleep(1.0)
 
 
+# A link may lead to a file of somebody else's.
+_ENDS = """
+import binascii, os, sys, zlib
+for path in map(os.path.abspath, sys.argv[2:]):
+    if os.path.isfile(path) and os.path.realpath(path) == path:
+        with open(path, "rb") as file:
+            at = file.seek(max(0, os.path.getsize(path) - int(sys.argv[1])))
+            print(at, binascii.b2a_base64(zlib.compress(file.read(), 1), newline=False).decode(), path)
+"""
+# A journal that is older than the boot tells its server that the disk may have changed (`node.agent.journal`).
 _CUT = """
-import os, sys
+import binascii, os, sys, zlib
+for line in sys.stdin.read().splitlines():
+    at, end, path = line.split(" ", 2)
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+        if os.path.getsize(path) >= int(at):
+            file.seek(int(at))
+            file.write(zlib.decompress(binascii.a2b_base64(end)))
+    os.utime(path, (0, 0))
 path = sys.argv[1]
 data = open(path, "rb").read() if os.path.exists(path) else b""
 size = data.rfind(b"\\n") + 1

@@ -97,15 +97,15 @@ class SharedFolder:
         """Remove it and all that is in it, whoever's it is, and folders above it that it made.  Raises HostError."""
         self._as_root(_REMOVE, self.path, self._above)
 
-    def run(self, script: str) -> str:
-        """What a text for root's `sh` prints; $1 is the folder.  Raises HostError."""
-        return self._as_root(script, self.path).text
+    def run(self, script: str, given: bytes | None = None) -> str:
+        """What a text for root's `sh` prints; $1 is the folder, and `given` its input.  Raises HostError."""
+        return self._as_root(script, self.path, given=given).text
 
-    def _as_root(self, script: str, *arguments: str) -> Completed:
+    def _as_root(self, script: str, *arguments: str, given: bytes | None = None) -> Completed:
         """It may be run twice."""
         words = ["timeout", "-k", "2", f"{self._deadline_s:.3f}", "sh", "-c", script, "sh", *arguments]
         command = f"{self._privilege}{shlex.join(words)}"
-        return self._remote.run(command, deadline_s=self._deadline_s + 3, idempotent=True)
+        return self._remote.run(command, deadline_s=self._deadline_s + 3, input=given, idempotent=True)
 
     def _uid(self) -> str:
         return self._remote.run("id -u", idempotent=True).text

@@ -115,7 +115,7 @@ class Fleet:
             on_lines=self._lines,
             on_event=self._event,
         )
-        self._whole = WholeHosts(hosts, self._injectors, plan.nemesis.lease_s, self._died, self._start_again)
+        self._whole = WholeHosts(hosts, self._injectors, plan.nemesis.lease_s, self._died, self._revive, self._ends)
 
     def __enter__(self) -> Fleet:
         try:
@@ -254,10 +254,13 @@ class Fleet:
         """It has lost its power, with its server, whose last words have come."""
         self._observer.report(host, "stopped", {"how": "power"}, controller_ns=time.monotonic_ns())
 
-    def _start_again(self, host: str) -> None:
+    def _ends(self, host: str) -> str:
+        return boots.ends_of(self._folders[host], self._life.logs(host))
+
+    def _revive(self, host: str, ends: str) -> None:
         """It has power again: start its injector and its server anew when it has booted.  Raises HostError."""
         path = f"{self._directory}/{self._follows[host].path}"
-        kept = {EVENTS: boots.await_boot(self._hosts.remotes[host], self._folders[host], path)}
+        kept = {EVENTS: boots.await_boot(self._hosts.remotes[host], self._folders[host], path, ends)}
         self._put_files(host)
         self._injectors.start_again(host, kept)
         self._injectors[host].request("start", boots.DEADLINE_S, server=self._server(host), booted=True).expect()
@@ -266,10 +269,8 @@ class Fleet:
 
     def _lines(self, host: str, stream: str, lines: list[Line]) -> None:
         for line in lines:
-            text = line if isinstance(line, str) else line["line"]
-            why = self._line(host, line)
-            if why:
-                self._cannot_read(host, text, why)
+            if why := self._line(host, line):
+                self._cannot_read(host, line if isinstance(line, str) else line["line"], why)
 
     def _line(self, host: str, line: Line) -> str:
         """Puts what a line says into the history.  Returns what of it cannot be, and why."""
@@ -393,8 +394,7 @@ class Fleet:
         starved = name == "starved"
         first = self._injectors[host].clock.first or 0
         at = max(event["host_time"], first) if starved or name == "recovered" else event["host_time"]
-        why = self._report(host, name, value, HostTime(at), in_turn=not starved)
-        if why:
+        if why := self._report(host, name, value, HostTime(at), in_turn=not starved):
             self._harm(host, f"the event {name!r} of its injector is not in the history: {why}")
 
     def _stood_still(self, host: str, since: int, until: int, lost_ns: int) -> None:

@@ -6,7 +6,8 @@ The rules:
 
 1.  One fault at a time holds a whole host.  A second one is refused.
 2.  A server is held still, and all that it has reported is fetched, before its host loses its power.  So the history
-    is complete: the server had nothing more to say.
+    is complete: the server had nothing more to say.  The ends of its logs are fetched, too, and put back after the
+    boot, so that the run can be replayed.
 3.  A power cut is over when the host has booted anew, and the harness has started its injector and its server again.
 4.  A refusal leaves everything as it was.
 5.  What a host lost is the evidence: the time that passed without its clock (`lost_ms`), or the life of its kernel
@@ -45,9 +46,13 @@ class WholeHosts:
         injectors: Mapping[str, Injector],
         lease_s: float,
         died: Callable[[str], None],
-        start_again: Callable[[str], None],
+        start_again: Callable[[str, str], None],
+        ends_of_logs: Callable[[str], str] = lambda _: "",
     ) -> None:
-        """`died(host)`: it has lost its power.  `start_again(host)`: it has it again; returns when its server runs."""
+        """`died(host)`: it has lost its power.
+
+        `start_again(host, ends)`: it has it again; returns when its server runs.  `ends` are from `ends_of_logs(host)`.
+        """
         self._power = PowerOverHosts(hosts.outside, lease_s) if hosts.outside is not None else None
         self._remotes = hosts.remotes
         self._boots: dict[str, str] = {}
@@ -55,6 +60,8 @@ class WholeHosts:
         self._injectors = injectors
         self._died = died
         self._start_again = start_again
+        self._ends_of_logs = ends_of_logs
+        self._ends: dict[str, str] = {}
         self._held: dict[str, tuple[str, str]] = {}
         """By host: the fault that holds it, and what that did to it."""
 
@@ -103,6 +110,7 @@ class WholeHosts:
             self._boots[host] = boot_id(self._remotes[host])
             injector.request(_PAUSE, LAST_WORDS_S, fault=fault).expect()
             injector.drain(LAST_WORDS_S)
+            self._ends[host] = self._ends_of_logs(host)
         except HostError:
             with contextlib.suppress(HostError):  # the fault's end tries it again
                 self._let_go_on(host, fault)
@@ -139,7 +147,7 @@ class WholeHosts:
             verified = {"status": "running", "lost_ms": round((ahead - injector.clock.ahead_ns()) / 1e6, 3)}
         else:
             self._power.do(POWER_ON, host)
-            self._start_again(host)
+            self._start_again(host, self._ends.pop(host, ""))  # once: by a second try the server may have written
             now = boot_id(self._remotes[host])
             if now == self._boots[host]:
                 raise HostError(host, "its kernel lives on: it never lost its power")

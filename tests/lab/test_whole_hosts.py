@@ -36,6 +36,7 @@ power-off)
   test -e "$here/asked" || { touch "$here/asked"; echo not now >&2; exit 1; }
   inside sh -c "kill -STOP -1; kill -9 -1"; touch "$here/$host.off";;
 power-on)
+  inside sh -c "cd /var/lib/onethrone/*/ && rm events.jsonl && truncate -s 100 journal.jsonl"  # they are never synced
   inside sh -c "cat /proc/sys/kernel/random/uuid > /run/boot_id"
   inside mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
   rm "$here/$host.off";;
@@ -164,7 +165,7 @@ def test_a_server_runs_on_where_the_power_was_not_cut_since_its_last_words_did_n
     with ensemble(1) as lab:
         pid = lab.start("n1", "import time\nwhile True: time.sleep(60)")
         cluster = Cluster(lab.remotes, lab.addresses, {}, {}, Outside((str(script),)))
-        whole = WholeHosts(cluster, lab.injectors, 30, lambda _: None, lambda _: None)
+        whole = WholeHosts(cluster, lab.injectors, 30, lambda _: None, lambda *_: None)
         monkeypatch.setattr(whole_hosts, "LAST_WORDS_S", 0.0)
         relay = lab.sh("n1", "pgrep -f '[i]njector.pyz attach'")
         lab.sh("n1", f"kill -STOP {relay}")  # else an answer may come before a starved controller looks for it
