@@ -26,8 +26,10 @@ from harness.hosts.leftovers import clean
 from harness.hosts.outside.command import PowerOverHosts, status
 from harness.hosts.provision import registry
 from harness.hosts.provision.base import Hosts
+from harness.hosts.provision.images import Recipe
 from harness.hosts.root import SharedFolder
 from harness.hosts.ssh.remote import Remote
+from tests.lab.test_containers import assert_nothing_is_left
 from tests.lab.test_run import ONETHRONE, SCHEDULES, faults, onethrone, run_of, until
 
 pytestmark = [pytest.mark.vms, pytest.mark.timeout(900)]
@@ -50,6 +52,12 @@ CONVERGENCE_S = 25
 def hosts() -> Iterator[Hosts]:
     with registry.hosts_for(registry.parse("vms:3"), print) as made:
         yield made
+
+
+def test_nothing_is_left_of_machines_whose_controller_and_warden_were_killed(tmp_path: Path) -> None:
+    recipe = Recipe(boots=True)
+    assert_nothing_is_left("vms", recipe.folder(), tmp_path, "kill the warden", timeout_s=800)
+    assert recipe.is_built
 
 
 def test_a_machine_has_a_kernel_of_its_own_and_every_ability(hosts: Hosts) -> None:
@@ -201,6 +209,29 @@ def test_a_disk_is_slow_and_fails_and_nothing_of_it_stays_however_the_fault_ends
                 clean(remote, "/var/lib/onethrone")
             until(lambda: not left(remote), 120, f"nothing is left ({how})", every_s=1)
             clean(remote, "/var/lib/onethrone", force=True)
+
+
+def test_a_disk_that_lied_has_only_what_came_before_and_nothing_of_it_stays() -> None:
+    """The first lie is undone, the second is healed as after a lease, and in the third the injector is killed."""
+    with registry.hosts_for(registry.parse("vms:1"), print) as made, Remote("n1", made.ssh_config) as remote:
+        SharedFolder(remote, "", RUN).make()
+        injector = Injector(remote, f"{RUN}/injector", lease_s=300)
+        injector.start(build("nemesis.injector"), 120)
+        injector.request("mount", 120, path=DATA, mapped=True).expect()
+        first = injector.request("start", 60, server={"argv": ["sleep", "1000"], "cwd": DATA}).expect()["pid"]
+        for fault, end in (("f1", "undo"), ("f2", "undo-all")):
+            remote.run(f"echo before {fault} > {DATA}/old", deadline_s=60)
+            assert "drop_writes" in injector.request("lie", 60, fault=fault).expect()["table"]
+            assert "another fault" in injector.request("lie", 60, fault="second").error
+            remote.run(f"cd {DATA} && echo lost | tee -a old new && sync old new .", deadline_s=60)
+            over = injector.request(end, 60, fault=fault).expect()
+            assert end == "undo-all" or over["pid"] > first, "the server is started again"
+            assert remote.run(f"cd {DATA} && ls && cat old", deadline_s=60).text == f"old\nbefore {fault}"
+        injector.request("lie", 60, fault="f3").expect()
+        injector.close()
+        state = json.loads(remote.run(f"cat {RUN}/injector/state.json", deadline_s=60).text)
+        remote.run(f"kill -9 {state['injector'][1][0]}", deadline_s=60)
+        until(lambda: not left(remote), 120, "nothing is left", every_s=1)
 
 
 def words(hosts: Hosts, folder: Path) -> tuple[str, ...]:
