@@ -131,11 +131,11 @@ def test_what_may_pass_is_tried_three_times_and_what_will_not_once(
 def test_a_server_that_is_slow_wrong_or_gone_is_given_up_in_one_sentence(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(webhook, "ANSWER_S", 0.3)
     with silent() as slow, silent(b"SSH-2.0-OpenSSH\r\n") as wrong:
         for number, (url, says) in enumerate(
             [(slow, "did not answer within"), (wrong, "does not speak HTTP"), (gone(), "Connection refused")]
         ):
+            monkeypatch.setattr(webhook, "ANSWER_S", 0.3 if url == slow else 60.0)
             assert send(night(tmp_path / str(number), plan=planned(url)), "end") == 1
             error = capsys.readouterr().err
             assert says in error
