@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from paramiko import Channel
 
 from harness import ConnectionLost, DeadlinePassed, HostError
 from harness.hosts.provision.lab import Lab
@@ -97,6 +98,21 @@ def test_input_arrives_whole_and_ends(remote: Remote) -> None:
     assert remote.run("sha256sum", input=data).text.split()[0] == hashlib.sha256(data).hexdigest()
     assert remote.run("cat", input=data).stdout == data
     assert remote.run("head -c 1", input=data).stdout == data[:1]
+
+
+def test_a_command_may_end_just_before_more_input_is_sent(remote: Remote, monkeypatch: pytest.MonkeyPatch) -> None:
+    send = Channel.send
+
+    def late(channel: Channel, data: bytes) -> int:
+        if data.startswith(b"2"):
+            wait_until(lambda: channel.closed)
+        return send(channel, data)
+
+    remote.connect()
+    monkeypatch.setattr(Channel, "send", late)
+    # It ends the `head` that feeds it, too, which would wait for more.
+    ending = "head -c 1; pkill -s 0 -x head"
+    assert remote.run(ending, input=b"1" * 20_000 + b"2" * 1_000_000, check=False).stdout == b"1"
 
 
 def test_a_command_without_input_reads_nothing(remote: Remote) -> None:

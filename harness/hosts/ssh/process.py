@@ -174,6 +174,16 @@ class RemoteProcess:
             self._connection.close_session(self._channel)
 
 
+def offer(channel: Channel, data: bytes) -> int:
+    """Sends input, and returns how many bytes were taken: none if the command has just ended without reading it all."""
+    try:
+        return channel.send(data)
+    except OSError:
+        if not channel.closed:
+            raise
+        return 0
+
+
 @contextlib.contextmanager
 def watch(connection: SshConnection, channel: Channel, deadline: Deadline) -> Iterator[None]:
     """Bound what paramiko does not: at the deadline close the channel; when that does not free the caller, close all.

@@ -47,7 +47,7 @@ from paramiko import Channel, ChannelException, SSHException
 from harness import ConnectionLost, ConnectionRefused, DeadlinePassed, HostError, UsageError
 from harness.hosts.ssh import SshTransport, connect, openssh
 from harness.hosts.ssh.connection import Deadline, SshConnection
-from harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, watch
+from harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, offer, watch
 
 _CONNECT = {"paramiko": connect.connect, "openssh": openssh.connect}
 
@@ -235,7 +235,7 @@ class Remote:
                     if ended and not new_out and not new_err:
                         break
                     if sent < len(given) and channel.send_ready() and not ended:
-                        sent += channel.send(given[sent : sent + CHUNK_BYTES])
+                        sent += offer(channel, given[sent : sent + CHUNK_BYTES])
                     elif not new_out and not new_err:
                         if deadline.passed:
                             raise TimeoutError
