@@ -108,6 +108,8 @@ class ToyProvisioner:
         config.write_text(
             f"ListenAddress {address}:{PORT}\nHostKey {path}/{name}.key\nAuthorizedKeysFile {path}/authorized_keys\n"
             "StrictModes no\nUsePAM no\nPasswordAuthentication no\nPidFile none\nSubsystem sftp internal-sftp\n"
+            # Not the user's own .bashrc: pyenv's lines in it once left a lock that held every login up for a minute.
+            f"SetEnv HOME={path}\n"
         )
         # As root it wants /run/sshd, which only a started service makes: give it one that nobody else sees.
         user = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
