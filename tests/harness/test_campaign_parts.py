@@ -297,7 +297,8 @@ def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> 
 
 def test_a_child_that_hangs_is_asked_to_end_and_then_forced(tmp_path: Path) -> None:
     child = Child(["command", "serve", "--help"], tmp_path, end_s=0.3)
-    os.kill(child.pid, signal.SIGSTOP)  # SIGTERM cannot reach it
+    os.kill(child.pid, signal.SIGSTOP)
+    os.waitpid(child.pid, os.WUNTRACED)  # from now on SIGTERM cannot reach it
     child.allow(0.2, "a nap")
     code = None
     while code is None:
@@ -343,7 +344,8 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     place = controller.places[0]
     place.child = child = Child(["command", "serve", "--help"], tmp_path, end_s=600)
-    os.kill(child.pid, signal.SIGSTOP)  # so it outlives SIGTERM
+    os.kill(child.pid, signal.SIGSTOP)
+    os.waitpid(child.pid, os.WUNTRACED)  # from now on it outlives SIGTERM
     try:
         with controller._signalled():
             for number in at_once:

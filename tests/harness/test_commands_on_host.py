@@ -112,9 +112,9 @@ def test_a_daemon_does_not_outlive_the_command_that_started_it() -> None:
 
 
 def test_a_signal_to_the_group_ends_the_server_in_its_own_way(python: str) -> None:
-    with running(python, "trap 'echo bye; exit 3' TERM; while :; do sleep 0.1; done") as server:
+    with running(python, "trap 'echo bye; exit 3' TERM; echo trapped; while :; do sleep 0.1; done") as server:
         server.wait(server.events)
-        time.sleep(0.3)  # until the trap is set
+        server.wait(lambda: "trapped" in server.log.splitlines())
         os.killpg(server.process.pid, signal.SIGTERM)
         assert server.process.wait(30) == 3
         assert "bye" in server.log
