@@ -34,7 +34,7 @@ socket.send_fds(socket.socket(fileno=1), [b"x"], [sock.fileno()])
 """
 
 
-def _listens(path: Path) -> bool:
+def listens(path: Path) -> bool:
     """An agent's socket is there a moment before it takes connections."""
     with socket.socket(socket.AF_UNIX) as sock:
         return sock.connect_ex(str(path)) == 0
@@ -168,7 +168,7 @@ class World:
             self.stack.callback(process.wait, DEADLINE_S)
             self.stack.callback(process.kill)
             until = time.monotonic() + DEADLINE_S
-            while not _listens(path):
+            while not listens(path):
                 assert time.monotonic() < until, "the agent did not start"
                 time.sleep(0.01)
             for key in held:

@@ -206,7 +206,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
 def test_an_install_command_that_fails_is_reported_in_one_sentence(
     failed: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], command: str, says: str
 ) -> None:
-    monkeypatch.setattr("harness.runs.bisect.installer.DEADLINE_S", 2)
+    monkeypatch.setattr("harness.runs.bisect.installer.DEADLINE_S", 2 if "sleep" in command else 60)
     assert (
         onethrone(failed, "--versions", "1,2", "--install", command, "--results", failed / "results", "--quiet") == 254
     )

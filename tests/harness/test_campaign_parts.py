@@ -296,7 +296,7 @@ def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> 
 
 
 def test_a_child_that_hangs_is_asked_to_end_and_then_forced(tmp_path: Path) -> None:
-    child = Child(["command", "serve", "--help"], tmp_path, end_s=0.3)
+    child = Child(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=0.3)
     os.kill(child.pid, signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)  # from now on SIGTERM cannot reach it
     child.allow(0.2, "a nap")
@@ -325,10 +325,10 @@ def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_righ
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     place = controller.places[0]
     place.open = controller.books.next_run("hosts", place.name)
-    place.began = time.monotonic()
+    place.began = began = time.monotonic()
     try:
         controller._ended(place, -signal.SIGKILL, why)
-        assert place.rest_until > time.monotonic() + 2 * plan.lease_s
+        assert place.rest_until > began + 2 * plan.lease_s
     finally:
         controller._kill_all()
         controller.books.close()
@@ -343,7 +343,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     place = controller.places[0]
-    place.child = child = Child(["command", "serve", "--help"], tmp_path, end_s=600)
+    place.child = child = Child(["command", "serve", "--port", "0", "--results", str(tmp_path)], tmp_path, end_s=600)
     os.kill(child.pid, signal.SIGSTOP)
     os.waitpid(child.pid, os.WUNTRACED)  # from now on it outlives SIGTERM
     try:

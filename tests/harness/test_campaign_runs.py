@@ -209,6 +209,7 @@ def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path)
         campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
         seeds = campaign / "runs" / "s00002" / "seeds.jsonl"
         until(lambda: seeds.exists() and seeds.read_bytes().count(b"\n") > 6, "some seeds are done")
+        until(lambda: entries(campaign, "begin")[-1]["id"] == "s00002", "the journal has its process")
         hung = entries(campaign, "begin")[-1]["pid"]
         os.kill(hung, signal.SIGSTOP)  # it hangs as a process can hang: SIGTERM does not reach it
         before = seeds.read_bytes()
@@ -390,5 +391,6 @@ def test_hosts_that_are_gone_are_a_failure_of_the_harness_and_the_simulator_goes
     assert len(found["harness"]) >= 1
     ends = [entry for entry in entries(campaign, "end") if entry["id"].startswith("h")]
     begun = [entry["at"] for entry in entries(campaign, "begin") if entry["id"].startswith("h")]
-    assert {entry["code"] for entry in ends} <= {254, 255}
+    # Our Ctrl-C may meet a later run while its Python starts.
+    assert {entry["code"] for entry in ends if entry.get("why") != "interrupted"} <= {254, 255}
     assert begun[1] - ends[0]["at"] >= 3  # it rested

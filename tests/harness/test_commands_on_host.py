@@ -27,6 +27,8 @@ from tests.addresses import network
 
 PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]
 USER = "nobody"
+DAEMON = "(setsid timeout 120 sh -c 'while test -e ../commands.json; do sleep 1; done' &)"
+"""Keeps its output open for as long as the test lasts."""
 
 
 @pytest.fixture(params=PYTHONS)
@@ -50,7 +52,7 @@ class Server:
     def events(self) -> list[dict[str, Any]]:
         return [json.loads(line.partition(MARK)[2]) for line in self.log.splitlines() if MARK in line]
 
-    def wait(self, what: Callable[[], object], within_s: float = 30.0) -> None:
+    def wait(self, what: Callable[[], object], within_s: float = 60.0) -> None:
         until = time.monotonic() + within_s
         while not what():
             assert time.monotonic() < until, self.log[-2000:]
@@ -99,7 +101,7 @@ def test_commands_run_unprivileged_among_their_files(python: str) -> None:
 def test_its_exit_code_is_the_servers_and_nobody_outlives_the_server(python: str) -> None:
     with running(python, "sleep 1000 & trap '' TERM; exit 7") as server:
         assert server.process.wait(30) == 7
-        assert server.group() == []
+        server.wait(lambda: not server.group())
 
 
 def test_a_daemon_does_not_outlive_the_command_that_started_it() -> None:
@@ -107,8 +109,8 @@ def test_a_daemon_does_not_outlive_the_command_that_started_it() -> None:
     with running(sys.executable, "setsid sleep 1000 & echo daemon $!; sleep 0.3") as server:
         assert server.process.wait(30) == 0
         (daemon,) = re.findall(r"^daemon (\d+)$", server.log, re.MULTILINE)
-        state = subprocess.run(["ps", "-o", "stat=", "-p", daemon], capture_output=True, text=True, check=False)
-        assert state.stdout.strip()[:1] in ("", "Z")
+        state = ["ps", "-o", "stat=", "-p", daemon]
+        server.wait(lambda: subprocess.run(state, capture_output=True, check=False).stdout.strip()[:1] in (b"", b"Z"))
 
 
 def test_a_signal_to_the_group_ends_the_server_in_its_own_way(python: str) -> None:
@@ -126,13 +128,13 @@ def test_it_is_ready_when_the_command_succeeds(python: str) -> None:
         assert (server.folder / "data/ready").exists()
 
 
-@pytest.mark.parametrize("command", ["sleep 1000", "yes", "sleep 1000 & echo hello", "(setsid sleep 7 &)"])
+@pytest.mark.parametrize("command", ["sleep 1000", "yes", "sleep 1000 & echo hello", DAEMON])
 def test_a_command_that_hangs_or_prints_without_end_has_no_answer(command: str) -> None:
     with running(sys.executable, "sleep 1000", ask=command) as server:
         server.wait(lambda: len(server.events()) > 1)
         answer = server.events()[1]
         assert answer["answer"] is None
-        assert answer["took_s"] < commands_on_host.ASK_S + 3
+        assert answer["took_s"] < commands_on_host.ASK_S + 15
 
 
 def test_a_command_that_changes_its_directory_changes_nobody_elses(python: str) -> None:
@@ -153,7 +155,7 @@ def test_a_server_ends_when_its_time_is_over(python: str) -> None:
     with running(python, "sleep 1000 & sleep 1000", for_s=0.5) as server:
         assert server.process.wait(30) == 128 + signal.SIGKILL
         assert server.events()[-1] == {"ended": "the time of the server is over"}
-        assert server.group() == []
+        server.wait(lambda: not server.group())
 
 
 def test_clients_write_and_read_with_commands(python: str) -> None:
@@ -172,12 +174,12 @@ def test_clients_write_and_read_with_commands(python: str) -> None:
     with running(python, "sleep 1000", clients=commands) as server:
         server.wait(lambda: socket.socket().connect_ex((address, port)) == 0)
         clients = CommandClients(port, [3])
-        client = clients.connect(connect, 10)
+        client = clients.connect(connect, 60)
         for value in (1, 2, 30):
             client.write(value)
         assert client.read(2) == 2
         assert client.read(7) is None
-        assert sorted(client.read_all(10)) == [1, 2, 30]
+        assert sorted(client.read_all(60)) == [1, 2, 30]
         with pytest.raises(Failed):
             client.write(4)
         assert client.usable

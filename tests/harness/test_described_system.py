@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import socket
 import time
 from pathlib import Path
 
@@ -22,6 +24,7 @@ from harness.systems.described.here import started
 from harness.systems.described.patterns import Pattern
 from harness.systems.described.trial import Trial
 from tests.addresses import network
+from tests.harness.campaigns import until
 
 PLACES = {f"n{sid}": Place(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
 
@@ -315,12 +318,21 @@ def test_a_recorded_answer_is_understood_as_a_whole(capsys: pytest.CaptureFixtur
     assert (code, lines[2]) == (0, "line 1: leads epoch 5")
 
 
-def test_a_server_is_started_here_to_try_every_command(tmp_path: Path) -> None:
+def test_a_server_is_started_here_to_try_every_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    connect = socket.create_connection
+
+    def connected(place: tuple[str, int], deadline_s: float) -> socket.socket | None:
+        with contextlib.suppress(ConnectionRefusedError):  # Python may take longer to start than the server is given
+            return connect(place, deadline_s)
+        return None
+
+    monkeypatch.setattr(socket, "create_connection", lambda *to: until(lambda: connected(*to), "it listens", 60))
+    monkeypatch.setattr("harness.systems.described.here.CLIENT_S", 60.0)
     (tmp_path / "thing.toml").write_text(
         """
-start = "echo I lead term 3; sleep 1000"
+start = "echo I lead term 3; touch said; sleep 1000"
 [clients]
-write = "touch v{value}"
+write = "until test -e said; do sleep 0.02; done; touch v{value}"
 read = "ls v{value} | tr -d v"
 read_all = "ls no-such-folder"
 [says]

@@ -382,6 +382,7 @@ def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, whose: str
 ) -> None:
     """Their own times are the bent clock's: here it is an hour ahead."""
+    began = NOW()
     heard = Heard(tmp_path, "zookeeper")
     heard.fleet._follows["n2"] = _WallReader()
     monkeypatch.setattr(heard.fleet._injectors, "send_all", lambda *_: {})
@@ -396,13 +397,14 @@ def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
     heard.tails["n2"] = Tail(EVENTS, tail.path, tail.offset)  # a new channel, which knows of no earlier look
     heard.write("n2", b"state %d\n" % time.time_ns())
     heard.end()
+    width_max = NOW() - began + 10**8
     *ops, last = heard.ops("state")
-    assert last.latest - last.earliest < 10**9, "it came after the lines before it"
+    assert last.latest - last.earliest < width_max, "it came after the lines before it"
     assert len(ops) == 2
     for op in ops:
         assert op.earliest <= before - heard.record.origin_ns
         assert op.latest >= after - heard.record.origin_ns
-        assert op.latest - op.earliest < 10**9, "between two looks at the file, and not any time"
+        assert op.latest - op.earliest < width_max, "between two looks at the file, and not any time"
 
 
 def test_groups_are_written_down_once_and_judged_each_by_itself(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
 
 
 @contextmanager
-def session(*answers: bytes, deadline_s: float = 5.0) -> Iterator[JsonLinesRegisters]:
+def session(*answers: bytes, deadline_s: float = 60.0) -> Iterator[JsonLinesRegisters]:
     """A client of a server that gives these answers, one a request, and then hangs up."""
     ours, theirs = socket.socketpair()
 
@@ -38,7 +38,7 @@ def test_what_the_server_did_is_returned() -> None:
     with session(b'{"done": true}\n', b'{"done": true}\n', b'{"done": false}\n', b'{"done": [1, 7]}\n') as client:
         client.write(7)
         assert (client.read(7), client.read(8)) == (7, None)
-        assert list(client.read_all(5)) == [1, 7]
+        assert list(client.read_all(60)) == [1, 7]
 
 
 def test_what_was_refused_did_not_happen_and_the_session_goes_on() -> None:
@@ -62,7 +62,7 @@ def test_nobody_knows_about_anything_else_and_nothing_more_is_sent(answer: bytes
 
 def test_a_list_with_anything_but_numbers_is_no_answer() -> None:
     with session(b'{"done": [1, "2"]}\n') as client, pytest.raises(Unknown, match="not a list of numbers"):
-        client.read_all(5)
+        client.read_all(60)
 
 
 def test_an_answer_that_trickles_in_does_not_hold_a_call_beyond_its_deadline() -> None:

@@ -87,8 +87,7 @@ def silent(answer: bytes = b"") -> Iterator[str]:
 
 
 def gone() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return f"http://127.0.0.1:{server.getsockname()[1]}/"
+    return "http://127.0.0.1:1/"  # a port that the kernel gives to nobody
 
 
 def planned(url: str) -> CampaignPlan:

@@ -269,15 +269,25 @@ def test_a_module_path_without_packages_still_knows_ours() -> None:
     assert done.stdout == "('lab', 'containers', 'vms', 'ssh')\n"
 
 
-def test_the_build_of_an_image_cleans_up_when_it_is_interrupted(tmp_path: Path) -> None:
+def test_the_build_of_an_image_cleans_up_when_it_is_interrupted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """In a session of its own it does not hear the terminal's Ctrl-C."""
-    script = f"trap 'echo > {tmp_path}/cleaned; exit' TERM; echo > {tmp_path}/begun; sleep 600 & wait"
+    # `timeout` passes no signal on until it is back from its fork.
+    forked = "until grep -q '^State:.S' /proc/$PPID/status; do sleep 0.02; done"
+    script = f"trap 'echo > {tmp_path}/cleaned; exit' TERM; {forked}; echo > {tmp_path}/begun; sleep 600 & wait"
+    waiting, wait = threading.Event(), subprocess.Popen.wait
+
+    def waits(process: subprocess.Popen[bytes], timeout: float | None = None) -> int:
+        waiting.set()
+        return wait(process, timeout)
 
     def interrupt() -> None:
-        while not (tmp_path / "begun").exists():
+        while not (waiting.is_set() and (tmp_path / "begun").exists()):
             time.sleep(0.02)
         os.kill(os.getpid(), signal.SIGINT)
 
+    monkeypatch.setattr(subprocess.Popen, "wait", waits)
     threading.Thread(target=interrupt, daemon=True).start()
     with pytest.raises(KeyboardInterrupt):
         images._run(["timeout", "--foreground", "600", "sh", "-c", script], tmp_path)

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 import zipfile
+from collections.abc import Iterator
 from io import BytesIO
 from pathlib import Path
 
@@ -23,6 +24,7 @@ from harness.systems.pysyncobj import journal_meta, release
 from harness.systems.pysyncobj.events import PySyncObjEvents
 from harness.systems.pysyncobj.system import PySyncObjSettings
 from harness.workloads.json_lines import JsonLinesClients
+from tests.addresses import network
 
 N1, N2 = "10.0.0.1:4321", "10.0.0.2:4321"
 
@@ -123,14 +125,21 @@ def test_a_version_that_is_none_is_refused() -> None:
         release.sha256("latest")
 
 
+@pytest.fixture
+def client_port() -> Iterator[int]:
+    """A port of 127.0.0.1 at which a server may listen, and which the kernel gives to nobody else meanwhile."""
+    with socket.socket() as held:
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        held.bind(("127.0.0.1", 0))
+        yield held.getsockname()[1]
+
+
 @pytest.mark.parametrize(("python", "version"), [(sys.executable, "0.3.11"), ("pypy3", "0.3.17")])  # Python 3.9
-def test_a_server_alone_keeps_what_it_acknowledged_when_it_is_killed(tmp_path: Path, python: str, version: str) -> None:
-    with socket.socket() as one, socket.socket() as other:
-        one.bind(("127.0.0.1", 0))
-        other.bind(("127.0.0.1", 0))
-        peer_port, client_port = one.getsockname()[1], other.getsockname()[1]
+def test_a_server_alone_keeps_what_it_acknowledged_when_it_is_killed(
+    tmp_path: Path, client_port: int, python: str, version: str
+) -> None:
     (tmp_path / "server.pyz").write_bytes(release.server(version))
-    config = {"name": f"127.0.0.1:{peer_port}", "peers": [], "client_port": client_port, "options": {}}
+    config = {"name": f"{network()}.1:4321", "peers": [], "client_port": client_port, "options": {}}
     (tmp_path / "server.json").write_text(json.dumps(config))
 
     def connect(port: int) -> socket.socket:

@@ -42,8 +42,9 @@ class Program:
 
 
 @contextlib.contextmanager
-def program(python: str, life_s: int = DEADLINE_S) -> Iterator[Program]:
+def program(python: str, life_s: int = DEADLINE_S, try_s: float = reach_on_host.TRY_S) -> Iterator[Program]:
     source = Path(reach_on_host.__file__).read_text(encoding="utf-8")
+    source = source.replace("\nif __name__ ==", f"\nTRY_S = {try_s}\nif __name__ ==")
     command = [python, "-u", "-c", source, str(life_s)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -62,7 +63,7 @@ def python(request: pytest.FixtureRequest) -> str:
 def test_whoever_connects_learns_who_answered_and_else_why_nobody_did(python: str) -> None:
     net = network()
     one, two, nobody = f"{net}.1", f"{net}.2", f"{net}.3"
-    with program(python) as first, program(python) as second:
+    with program(python, try_s=20) as first, program(python, try_s=20) as second:
         for process, token, address in ((first, "aa", one), (second, "bb", two)):
             places = [[protocol, address, 3888] for protocol in ("tcp", "udp")]
             assert process.ask(token=token, listen=places, free=[]) == {"listen": [0, 0], "free": []}

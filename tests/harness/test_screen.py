@@ -8,6 +8,7 @@ import subprocess
 import sys
 import termios
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -28,10 +29,16 @@ RUN = {
 
 # A run, as the view sees one: a history that grows, and lines that are said.  It obeys what it reads from a FIFO.
 RUNNER = """
-import sys
+import os, sys, threading
 from pathlib import Path
 from harness.watch.progress import LogFile, Progress
 from harness.watch import screen
+screen.PATIENCE_S = 60
+drawing, draw = threading.Lock(), screen.Screen._draw
+def draw_unless_held(self):
+    with drawing:
+        draw(self)
+screen.Screen._draw = draw_unless_held
 folder, orders = Path(sys.argv[1]), open(sys.argv[2])
 progress = Progress(quiet="quiet" in sys.argv)
 with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", folder / "schedule.json", progress):
@@ -41,6 +48,10 @@ with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", f
             progress.say(rest)
         elif what == "break":
             screen.frame = lambda *_: 1 / 0
+        elif what == "hold":
+            with drawing:
+                os.write(2, f"\\x1b]0;{rest}\\x07".encode())  # a title, which no row shows
+                next(orders)
         elif what == "end":
             break
 progress.say("the run has ended")
@@ -62,6 +73,21 @@ class Staged:
 
     def order(self, text: str) -> None:
         self._orders.write(text + "\n")
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """While this lasts the terminal has the whole of the last frame, and no other is on its way."""
+        mark = f"held {len(self.terminal.sent)}"
+        self.order(f"hold {mark}")
+        self.terminal.until(lambda: f"{mark}\x07" in self.terminal.sent, "the end of a frame")
+        yield
+        self.order("go on")
+
+    def until(self, text: str, why: str) -> None:
+        """Wait for a frame with that text, and for the rest of it."""
+        self.terminal.until(partial(self.terminal.shows, text), why)
+        with self.held():
+            pass
 
     def tell(self, process: str | int, kind: str, f: str, value: Any, after_s: float = 0.01) -> None:
         self._time += int(after_s * 1e9)
@@ -121,7 +147,7 @@ def test_servers_leader_epoch_faults_and_clients_are_seen_and_lines_stay_above(s
     staged.tell("n2", "info", "stopped", {"how": "SIGKILL"})
     staged.tell(0, "invoke", "create", 1)
     staged.tell(0, "ok", "create", 1)
-    terminal.until(lambda: terminal.shows("create 1, 1 ok"), "what clients did")
+    staged.until("create 1, 1 ok", "what clients did")
     seen = terminal.screen
     assert any(line.startswith("n1  FOLLOWING") and "epoch 1" in line and "f1 partition" in line for line in seen)
     assert any(line.startswith("n2  down") for line in seen)
@@ -131,7 +157,7 @@ def test_servers_leader_epoch_faults_and_clients_are_seen_and_lines_stay_above(s
     assert any(line.startswith("so far   no violation found · 1 epoch · 1 fault verified") for line in seen)
     for n in range(5):
         staged.order(f"say line {n}")
-    terminal.until(lambda: terminal.shows("line 4"), "said lines")
+    staged.until("line 4", "said lines")
     said = [n for n, line in enumerate(terminal.screen) if "s  line " in line or "hosts are being made" in line]
     assert said == list(range(6))  # above, in their order, and none is lost
     assert sum(line.startswith("n5 ") for line in terminal.screen) == 1  # the view is there once
@@ -155,7 +181,7 @@ def test_a_violation_is_seen_while_the_run_goes_on(stage: Stage) -> None:
     staged.lead(4, 1)
     staged.tell("controller", "info", "phase", {"phase": "storm"}, after_s=5)
     terminal = staged.terminal
-    terminal.until(lambda: terminal.shows("1 violation found"), "the second leader of epoch 1")
+    staged.until("1 violation found", "the second leader of epoch 1")
     assert terminal.shows("epoch 1 has two established leaders: n5")
 
 
@@ -166,10 +192,11 @@ def test_a_narrower_terminal_gets_narrower_lines_and_no_remains(stage: Stage) ->
     staged.begin()
     terminal.until(lambda: terminal.shows("seed 7"), "the view")
     for columns in (90, 41, 24):
-        terminal.resize(columns, 30)
+        with staged.held():
+            terminal.resize(columns, 30)
         staged.follow(1, 5, 1)
         staged.order(f"say at {columns}")
-        terminal.until(partial(terminal.shows, f"at {columns}"), "it is drawn anew")
+        staged.until(f"at {columns}", "it is drawn anew")
         assert all(len(line) < columns for line in terminal.screen)
         assert sum(line.startswith("n5 ") for line in terminal.screen) == 1
         assert sum("─" in line for line in terminal.screen) == 1

@@ -42,6 +42,14 @@ def begin_download(server: ResultsServer, client: str) -> socket.socket:
     return connection
 
 
+@pytest.fixture(autouse=True)
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No connection ends here because time has passed, and none is turned away because a thread is slow to end."""
+    for name in ("MAKING_ROOM_S", "REQUEST_S", "ANSWER_S"):
+        monkeypatch.setattr(server_module, name, 120.0)
+    monkeypatch.setattr(server_module.RequestHandler, "timeout", 120.0)
+
+
 @pytest.fixture
 def results(tmp_path: Path) -> Path:
     with (tmp_path / "large.log").open("wb") as file:

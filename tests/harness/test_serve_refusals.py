@@ -108,7 +108,8 @@ def test_garbage_ends_its_connection_and_nothing_else(
     with socket.create_connection(("127.0.0.1", server.server_port), timeout=20) as connection:
         try:
             connection.sendall(request_)
-            connection.shutdown(socket.SHUT_WR)
+            with contextlib.suppress(OSError):  # ENOTCONN: the server has reset the connection already
+                connection.shutdown(socket.SHUT_WR)
             answer = b""
             while chunk := connection.recv(65536):
                 answer += chunk
@@ -141,6 +142,7 @@ def test_a_client_that_sends_a_byte_now_and_then_is_cut_off(server: ResultsServe
                 slow.setblocking(True)
 
         until(gone, "a request that never ends was still listened to")
+    server.request_s = 60.0
     assert get(server, "/").status == 200
 
 

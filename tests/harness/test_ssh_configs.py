@@ -13,7 +13,8 @@ from harness import ConnectionLost, DeadlinePassed, HostError, UsageError
 from harness.hosts.check import check_hosts
 from harness.hosts.ssh import SshTransport
 from harness.hosts.ssh.remote import Remote
-from tests.harness.deadlines import DEADLINE_S, returns_within, runs, wait_until
+from tests.harness.deadlines import DEADLINE_S, SLACK_S, returns_within, runs, wait_until
+from tests.harness.ssh_world import listens
 from tests.harness.sshd import Sshd, make_key
 
 
@@ -82,7 +83,7 @@ def test_an_agent_holds_the_key(sshd: Sshd, tmp_path: Path, ssh: SshTransport) -
     path = tmp_path / "agent"
     agent = subprocess.Popen(["ssh-agent", "-D", "-a", str(path)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        wait_until(path.exists)
+        wait_until(lambda: listens(path))
         add = ["ssh-add", "-q", str(tmp_path / "user_key")]
         subprocess.run(add, check=True, timeout=60, env=os.environ | {"SSH_AUTH_SOCK": str(path)})
         (tmp_path / "user_key").rename(tmp_path / "user_key.gone")
@@ -103,7 +104,7 @@ def test_a_proxy_command_carries_the_connection_and_ends_with_it(sshd: Sshd, ssh
     )
     (sshd.directory / "relay.py").write_text(relay)
     sshd.write_config(ProxyCommand=f"{sys.executable} {sshd.directory}/relay.py %h %p {sshd.directory}/proxy")
-    with Remote("here", sshd.config, ssh=ssh) as remote:
+    with Remote("here", sshd.config, ssh=ssh, connect_deadline_s=SLACK_S) as remote:
         assert remote.run("echo through").text == "through"
         pid = int((sshd.directory / "proxy").read_text())
         assert relays(pid)
@@ -188,5 +189,5 @@ def test_the_command_to_try_by_hand_names_the_config(tmp_path: Path) -> None:
 def test_a_host_name_that_nobody_knows_is_refused_in_words(tmp_path: Path) -> None:
     (tmp_path / "config").write_text("Host here\n  HostName no-such-host.invalid\n")
     with pytest.raises(HostError, match="connecting to no-such-host") as refused:
-        Remote("here", tmp_path / "config", ssh="paramiko", connect_deadline_s=DEADLINE_S).connect()
+        Remote("here", tmp_path / "config", ssh="paramiko", connect_deadline_s=SLACK_S).connect()
     assert "Errno" not in str(refused.value)

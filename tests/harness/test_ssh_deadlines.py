@@ -135,7 +135,10 @@ def test_much_input_to_a_stopped_session_is_given_up_too(sshd: Sshd, ssh: SshTra
                 process.close()
 
 
-def test_a_command_is_ended_on_the_host_at_its_deadline(remote: Remote, tmp_path: Path) -> None:
+def test_a_command_is_ended_on_the_host_at_its_deadline(
+    remote: Remote, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.hosts.ssh.remote.GRACE_S", SLACK_S)  # for the host to say so
     remote.connect()
     with returns_within(DEADLINE_S), pytest.raises(DeadlinePassed, match="was ended there"):
         remote.run(f"echo $$ > {tmp_path}/pid; exec sleep 600", deadline_s=DEADLINE_S)

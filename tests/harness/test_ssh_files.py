@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import socket
 import subprocess
@@ -10,11 +11,13 @@ import time
 from pathlib import Path
 
 import pytest
+from paramiko import Channel
 
 from harness import ConnectionRefused, HostError, UsageError
 from harness.hosts.ssh import SshTransport
 from harness.hosts.ssh.remote import PUT, Remote
-from tests.harness.deadlines import SLACK_S
+from tests.addresses import network
+from tests.harness.deadlines import SLACK_S, wait_until
 from tests.harness.sshd import Sshd
 
 
@@ -33,21 +36,25 @@ def test_a_file_is_put_whole_and_not_sent_again(remote: Remote, tmp_path: Path) 
     assert [path.name for path in place.parent.iterdir()] == ["file's"]
 
 
-def test_a_file_whose_connection_is_lost_on_the_way_is_sent_again(remote: Remote, tmp_path: Path) -> None:
+def test_a_file_whose_connection_is_lost_on_the_way_is_sent_again(
+    remote: Remote, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The connection may go because another thread gave it up."""
     place, content = tmp_path / "file", os.urandom(1 << 20) * 40
     sent: list[int] = []
+    send, packets = Channel.send, itertools.count()
 
-    def give_up() -> None:
-        until = time.monotonic() + SLACK_S
-        while not sent and time.monotonic() < until:
-            sent.extend(size for path in tmp_path.iterdir() if (size := path.stat().st_size))
-        remote.close()
+    def give_up(channel: Channel, data: bytes) -> int:
+        if next(packets) == 20:
+            wait_until(lambda: any(path.stat().st_size for path in tmp_path.iterdir()))
+            sent.extend(path.stat().st_size for path in tmp_path.iterdir())
+            giving_up = threading.Thread(target=remote.close)
+            giving_up.start()
+            giving_up.join()
+        return send(channel, data)
 
-    giving_up = threading.Thread(target=give_up)
-    giving_up.start()
+    monkeypatch.setattr(Channel, "send", give_up)
     assert remote.put(content, str(place), deadline_s=2 * SLACK_S)
-    giving_up.join()
     assert 0 < sent[0] < len(content)
     assert place.read_bytes() == content
     until = time.monotonic() + SLACK_S
@@ -87,8 +94,9 @@ def test_a_file_is_fetched_whole_or_not_at_all(remote: Remote, tmp_path: Path) -
 def test_a_connection_is_forwarded_and_a_refused_one_is_called_so(
     remote: Remote, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        channel = remote.forward("127.0.0.1", server.getsockname()[1])
+    address = f"{network()}.1"
+    with socket.create_server((address, 0)) as server:
+        channel = remote.forward(address, server.getsockname()[1])
         peer, _ = server.accept()
         channel.settimeout(SLACK_S)
         channel.sendall(b"ruok")
@@ -100,7 +108,7 @@ def test_a_connection_is_forwarded_and_a_refused_one_is_called_so(
         channel.close()
         port = server.getsockname()[1]
     with pytest.raises(ConnectionRefused):
-        remote.forward("127.0.0.1", port)
+        remote.forward(address, port)
     assert caplog.text == ""
 
 

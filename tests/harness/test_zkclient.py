@@ -136,9 +136,9 @@ def test_a_peer_that_drips_bytes_does_not_stretch_the_deadline(pair: Pair) -> No
 
 
 def test_a_peer_that_reads_nothing_does_not_hold_a_send_for_ever(pair: Pair) -> None:
-    client, _ = connected(pair, deadline_s=0.5)
+    client, _ = connected(pair)
     with pytest.raises(Unknown, match="sending"):
-        client.create("/a", bytes(32 << 20))
+        client.create("/a", bytes(32 << 20), deadline_s=0.5)
 
 
 def test_abort_wakes_a_waiting_call(pair: Pair) -> None:
