@@ -87,8 +87,11 @@ def test_the_verdict_comes_first_and_the_command_that_runs_it_again_is_there_to_
     expect(page.locator("h1")).to_contain_text("Valid: each of 5 epochs had one leader.")
     expect(page).to_have_title(re.compile("valid"))
     expect(page.locator("#rerun")).to_have_text(RERUN)
+    page.locator("#copy").evaluate(  # it says so for a moment only
+        "e => new MutationObserver(() => { e.dataset.said ??= e.textContent; }).observe(e, {childList: true})"
+    )
     page.locator("#copy").click()
-    expect(page.locator("#copy")).to_have_text("Copied")
+    expect(page.locator("#copy")).to_have_attribute("data-said", "Copied")
 
 
 def test_the_script_leaves_no_name_in_the_page(open_report: Open) -> None:

@@ -125,6 +125,7 @@ def test_the_keyboard_alone_finds_a_run_and_opens_its_report(look: Look) -> None
     page = look()
     page.keyboard.press("/")
     page.keyboard.type("nightly")
+    expect(page).to_have_url(re.compile("q=nightly"))  # a part of the word finds as many
     expect(page.locator("#count")).to_contain_text("3 of 5")
     page.keyboard.press("ArrowDown")
     expect(page.locator("tr.here td.verdict")).to_contain_text("unknown")
@@ -165,8 +166,10 @@ def test_without_scripts_everything_is_there_too(look: Look) -> None:
     page = look("/", java_script_enabled=False)
     page.get_by_label("verdict").select_option("invalid")
     page.get_by_role("button", name="Show").click()
+    page.wait_for_url(re.compile("=invalid"))
     assert verdicts(page) == ["invalid"]
     page.get_by_role("link", name="Verdict").click()
+    page.wait_for_url(re.compile("sort=verdict"))
     assert verdicts(page) == ["invalid"]
 
 
@@ -208,7 +211,7 @@ def test_a_new_run_appears_in_the_table_by_itself_and_the_chosen_row_stays_chose
     put_run(results, "nightly", "20261128T100000Z", "good-run")
     expect(page.locator("#count")).to_contain_text("6 runs")
     expect(page.locator("tr.here td.verdict")).to_contain_text("unknown")
-    assert verdicts(page)[0] == "valid"
+    expect(page.locator("#runs tbody td.verdict").first).to_have_text("valid", use_inner_text=True)
 
 
 def test_text_of_hosts_stays_text(look: Look, results: Path) -> None:

@@ -162,9 +162,9 @@ def test_an_observer_of_the_other_system_hears_what_is_committed(tmp_path: Path,
 
 def a_client_of_ours_outlives_its_time_out(servers: Servers, ours: str) -> None:
     """ZooKeeper's leader ends a session that nobody names to it; our PING replies name those of our clients."""
-    with ZooKeeperClient.connect(servers.connect(ours), 10, session_timeout_ms=1000) as client:
-        assert client.session_timeout_ms == 1000
-        end = time.monotonic() + 3 * client.session_timeout_ms / 1000
+    with ZooKeeperClient.connect(servers.connect(ours), 10, session_timeout_ms=2000) as client:
+        assert client.session_timeout_ms == 2000
+        end = time.monotonic() + (client.session_timeout_ms + 2 * SETTINGS.tick_ms) / 1000  # it looks once a tick
         while time.monotonic() < end:
             client.ping()
             time.sleep(0.2)

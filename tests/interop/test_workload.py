@@ -1,4 +1,4 @@
-"""The workload through real ZooKeeper while its leader is killed and a follower is stopped."""
+"""The workload through real ZooKeeper while its leader is killed and a server is stopped."""
 
 from __future__ import annotations
 
@@ -30,6 +30,12 @@ def started(servers: Servers, history: Writer, deadline_s: float) -> Workload:
     )
 
 
+def servers_in_use(history: Path) -> list[str]:
+    """The server of each worker that has a session."""
+    last = {op.process: op for op in read(history)}
+    return [op.server for op in last.values() if op.server and op.type in ("invoke", "ok")]
+
+
 def test_no_acknowledged_write_is_missing_after_faults_and_every_operation_ends_once(
     zookeeper: Servers, tmp_path: Path
 ) -> None:
@@ -48,16 +54,17 @@ def test_no_acknowledged_write_is_missing_after_faults_and_every_operation_ends_
         wait_for_more("writes under the next leader", 10)
         zookeeper.start(leader)
         next_leader = zookeeper.wait_until_all_serve()
-        follower = next(host for host in zookeeper.hosts if host != next_leader)
-        zookeeper.kill(follower, signal.SIGSTOP)
+        unknown = workload.counts["create"]["info"] + workload.counts["read"]["info"]
+        used = zookeeper.wait_for("a worker to have a session", lambda: servers_in_use(path))
+        stopped = next((host for host in used if host != next_leader), next_leader)
+        zookeeper.kill(stopped, signal.SIGSTOP)
         try:
-            unknown = workload.counts["create"]["info"] + workload.counts["read"]["info"]
             zookeeper.wait_for(
                 "an operation that the stopped server leaves unknown",
                 lambda: workload.counts["create"]["info"] + workload.counts["read"]["info"] > unknown,
             )
         finally:
-            zookeeper.kill(follower, signal.SIGCONT)
+            zookeeper.kill(stopped, signal.SIGCONT)
         zookeeper.wait_until_all_serve()
         assert workload.stop(20)
         assert workload.errors == []
@@ -104,7 +111,7 @@ def test_stopping_does_not_wait_for_a_server_that_answers_nothing(zookeeper: Ser
     with Writer(path) as history:
         workload = started(zookeeper, history, deadline_s=120.0)
         workload.start()
-        zookeeper.wait_for("every worker to have a session", lambda: workload.counts["create"]["ok"] >= 6)
+        zookeeper.wait_for("every worker to have a session", lambda: len(servers_in_use(path)) == 3)
         for host in zookeeper.hosts:
             zookeeper.kill(host, signal.SIGSTOP)
         try:

@@ -19,6 +19,9 @@ DIRECTORY = "/run/onethrone"
 DEADLINE_S = 30.0
 RUNNING = ("S", "R", "D")
 """Letters of a process that is not stopped; one that starts may be in the middle of reading its files."""
+STOP = "kill -STOP $pid && until grep -q '^State:.T' /proc/$pid/status; do sleep 0.01; done"
+"""For a shell: stops the process $pid, and waits until it stands still."""
+STALL = f"{STOP} && sleep 0.6 && kill -CONT $pid"
 
 
 def wait_for(condition: Callable[[], Any], what: str, deadline_s: float = DEADLINE_S) -> Any:
@@ -79,6 +82,13 @@ class Ensemble:
         assert not answer.ok
         assert not answer.unknown
         return answer.error
+
+    def in_time(self, host: str) -> tuple[int, int] | None:
+        """None while the host is starved; otherwise the monotonic time in ns, and how often it has been starved."""
+        now = time.monotonic_ns()
+        self.ask(host, "drain")
+        count = len(self.seen.named(host, "recovered"))
+        return (now, count) if len(self.seen.named(host, "starved")) == count else None
 
     def start(self, host: str, script: str, **more: Any) -> int:
         """A Python script as the host's server; its output is in out, beside the injector."""
@@ -168,10 +178,10 @@ class Packets:
         self._order(target, {"heard": self._of.addresses[source][0]})
         address = self._of.addresses[target][0]
         self._order(source, {"send": address, "count": count, "size": size, "gap_s": gap_s})
-        heard: list[int] = []
+        heard = self.waiting(target, source)
         until = time.monotonic() + (DEADLINE_S if all_of_it else 0.3)
         while len(heard) < count and time.monotonic() < until:
-            heard += self._order(target, {"heard": self._of.addresses[source][0]})
+            heard += self.waiting(target, source)
         return heard
 
     def waiting(self, target: str, source: str) -> list[int]:

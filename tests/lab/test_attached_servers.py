@@ -23,12 +23,11 @@ END
 chmod +x /run/theirs.sh
 """
 START = ["sh", "-c", "setsid /run/theirs.sh > /dev/null 2>&1 &"]
-LEASE_S = 4.0
 
 
 @pytest.fixture(scope="module")
 def host() -> Iterator[Ensemble]:
-    with ensemble(1, lease_s=LEASE_S) as made:
+    with ensemble(1) as made:
         made.sh("n1", SERVER)
         yield made
 

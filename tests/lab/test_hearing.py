@@ -162,8 +162,7 @@ def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violat
         (op.process, op.value["epoch"]) for op in run.ops() if op.f == "state" and op.value["established"]
     ][-1]
     other = next(sid for sid in (2, 3) if f"n{sid}" != leader)
-    write(run, f"n{other}", HOSTILE)
-    write(run, f"n{other}", ANOTHER_LEADER, epoch, other)
+    write(run, f"n{other}", HOSTILE + ANOTHER_LEADER, epoch, other)
     verdict, _ = run.end()
     assert verdict.valid is False
     assert "unique-leader" in verdict.broken

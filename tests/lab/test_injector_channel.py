@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from harness.hosts.ssh.connection import Deadline, SshConnection
-from tests.lab.injected import DEADLINE_S, DIRECTORY, Ensemble, ensemble, wait_for
+from tests.lab.injected import DEADLINE_S, DIRECTORY, STALL, Ensemble, ensemble, wait_for
 from tests.lab.test_injector_life import IDLE, healed, one
 
 __all__ = ["healed", "one"]
@@ -131,12 +131,11 @@ def test_a_host_clock_is_mapped_to_ours_within_the_bound(one: Ensemble) -> None:
 
 def test_a_host_on_which_nothing_runs_for_a_while_says_so_and_when_it_was(one: Ensemble) -> None:
     """Every process of the host is late then; here the injector stands for them."""
-    before = len(one.seen.named("n1", "starved")), len(one.seen.named("n1", "recovered"))
-    began = time.monotonic_ns()
-    one.sh("n1", f"pid=$(cat {DIRECTORY}/pid); kill -STOP $pid; sleep 0.6; kill -CONT $pid")
-    wait_for(lambda: len(one.seen.named("n1", "starved")) > before[0], "it is starved")
-    wait_for(lambda: len(one.seen.named("n1", "recovered")) > before[1], "it has recovered")
-    recovered = one.seen.named("n1", "recovered")[-1]
+    began, before = wait_for(lambda: one.in_time("n1"), "it is not starved already")
+    one.sh("n1", f"pid=$(cat {DIRECTORY}/pid); {STALL}")
+    wait_for(lambda: len(one.seen.named("n1", "starved")) > before, "it is starved")
+    wait_for(lambda: one.in_time("n1"), "it has recovered")
+    recovered = max(one.seen.named("n1", "recovered")[before:], key=lambda event: event["longest_ns"])
     ended = recovered["host_time"]  # a lab's hosts have our clock
     assert began < ended - recovered["lasted_ns"] + 10**9, "it began when it stopped, or a busy host did before"
     assert recovered["longest_ns"] > 400_000_000
@@ -158,7 +157,7 @@ def test_an_event_before_the_controller_greets_comes_after_the_greeting_in_its_o
             return events
 
         assert asked(1, "ping") == []
-        hosts.sh("n1", f"pid=$(cat {DIRECTORY}/pid); kill -STOP $pid; sleep 0.6; kill -CONT $pid")
+        hosts.sh("n1", f"pid=$(cat {DIRECTORY}/pid); {STALL}")
         assert asked(2, "drain") == [], "by now it has noticed that it was starved"
         events = asked(3, "hello", events_from=0)
         assert [event["seq"] for event in events] == list(range(len(events)))

@@ -113,10 +113,10 @@ HEAL = f"python3 {DIRECTORY}/onethrone-injector.pyz heal --dir {DIRECTORY}"
 
 
 def test_when_injector_and_guardian_are_killed_a_command_heals_the_host_and_ends_the_server_and_nobody_else() -> None:
-    with ensemble(1, LEASE_S) as hosts:
+    with ensemble(1) as hosts:
         pid = tormented(hosts)
         stranger = hosts.remotes["n1"].spawn("exec sleep 611")
-        hosts.sh("n1", "pkill -9 -f '[i]njector.pyz serve'")
+        hosts.sh("n1", "for how in STOP KILL; do pkill -$how -f '[i]njector.pyz serve'; done")  # so neither heals
         wait_for(lambda: "injector.pyz" not in hosts.sh("n1", OURS), "both have died of it")
         assert hosts.state("n1", pid) == "T"
         assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "left": []}
@@ -126,7 +126,7 @@ def test_when_injector_and_guardian_are_killed_a_command_heals_the_host_and_ends
 
 
 def test_an_injector_that_hangs_is_ended_and_what_it_left_is_healed() -> None:
-    with ensemble(1, LEASE_S) as hosts:
+    with ensemble(1) as hosts:
         pid = tormented(hosts)
         hosts.sh("n1", f"kill -STOP $(cat {DIRECTORY}/pid)")
         assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "left": []}
@@ -134,7 +134,7 @@ def test_an_injector_that_hangs_is_ended_and_what_it_left_is_healed() -> None:
 
 
 def test_when_the_guardian_is_gone_no_fault_is_begun_that_nobody_would_heal() -> None:
-    with ensemble(1, LEASE_S) as hosts:
+    with ensemble(1) as hosts:
         hosts.start("n1", IDLE)
         resident = hosts.sh("n1", f"cat {DIRECTORY}/pid")
         guardian = int(hosts.sh("n1", f"pgrep -P {resident} -f '[i]njector.pyz'"))
@@ -147,7 +147,7 @@ def test_when_the_guardian_is_gone_no_fault_is_begun_that_nobody_would_heal() ->
 
 
 def test_without_a_guardian_a_fault_can_still_be_undone() -> None:
-    with ensemble(1, LEASE_S) as hosts:
+    with ensemble(1) as hosts:
         pid = hosts.start("n1", IDLE)
         hosts.ask("n1", "pause", fault="f1")
         resident = hosts.sh("n1", f"cat {DIRECTORY}/pid")
@@ -167,7 +167,7 @@ def without_nft(hosts: Ensemble) -> Iterator[None]:
     hosts.sh(
         "n1", "echo garbage > /run/no-nft; chmod +x /run/no-nft; mount --bind /run/no-nft $(readlink -f $(which nft))"
     )
-    hosts.sh("n1", "pkill -x nft || true")
+    hosts.sh("n1", "while pkill -x -r R,S,D nft; do sleep 0.02; done")
     try:
         yield
     finally:
@@ -191,7 +191,7 @@ def test_a_cut_that_could_not_be_undone_is_undone_when_it_is_asked_for_again(one
 
 
 def test_a_guardian_removes_the_rules_as_soon_as_it_can() -> None:
-    with ensemble(1, LEASE_S) as hosts:
+    with ensemble(1) as hosts:
         hosts.ask("n1", "net", fault="f1", links=DROP)
         resident = hosts.sh("n1", f"cat {DIRECTORY}/pid")
         with without_nft(hosts):

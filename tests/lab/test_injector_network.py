@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 import pytest
 
@@ -166,12 +166,16 @@ def test_what_the_kernel_lacks_is_refused_with_its_words_and_leaves_nothing(thre
 def test_a_flapping_link_comes_and_goes_on_the_hosts_own_timer_and_says_when(three: Ensemble, packets: Packets) -> None:
     links, flap = from_(three, "n2", drop=True), {"cut_ms": 60, "whole_ms": 60}
     three.ask("n1", "net", fault="f1", links=links, flap=flap)
-    came = packets.heard("n2", "n1", 300, gap_s=0.004)
+    came: list[bool] = []
+
+    def came_and_went() -> bool:
+        heard = packets.heard("n2", "n1", 300, gap_s=0.004)
+        came.extend(number in heard for number in range(300))
+        return sum(whole for whole, _ in groupby(came)) >= 3
+
+    wait_for(came_and_went, "it came and went more than once")
     wait_for(lambda: len(three.seen.named("n1", "toggle")) >= 5, "five toggles")
     verified = three.ask("n1", "undo", fault="f1")
-    assert 0 < len(came) < 300
-    gaps = sum(after - before > 1 for before, after in pairwise(came))
-    assert gaps >= 2, "it came and went more than once"
     assert verified["toggles"] >= 5
     toggles = three.seen.named("n1", "toggle")
     assert [toggle["cut"] for toggle in toggles[:4]] == [False, True, False, True]

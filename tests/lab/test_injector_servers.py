@@ -26,14 +26,18 @@ async def answer(reader, writer):
     writer.write(json.dumps({"wall_ns": time.time_ns(), "monotonic_ns": time.monotonic_ns()}).encode())
     await writer.drain()
     writer.close()
+def uptime():
+    with open("/proc/uptime") as file:
+        return float(file.read().split()[0])
 async def main():
     server = await asyncio.start_server(answer, "127.0.0.1", 7100)
     last = (0, 0)
     while True:
+        true_s = uptime()
         now = (time.time_ns(), time.monotonic_ns())
         back = now[0] < last[0] or now[1] < last[1]
-        with open("/proc/uptime") as file:
-            true_s = float(file.read().split()[0])
+        if uptime() - true_s > 0.05 and not back:
+            continue  # held up between the clocks
         print(json.dumps({"back": back, "wall": now[0], "monotonic": now[1], "true_s": true_s}), flush=True)
         last = now
         await asyncio.sleep(0.05)
@@ -167,7 +171,8 @@ def test_a_stopped_server_may_say_goodbye_and_one_that_does_not_go_is_killed(one
 
 
 def test_an_end_that_nobody_asked_for_is_told(one: Ensemble) -> None:
-    pid = one.start("n1", "import sys, time; time.sleep(0.3); sys.exit(3)")
+    pid = one.start("n1", "import os, sys, time\nwhile not os.path.exists('/run/end'): time.sleep(0.02)\nsys.exit(3)")
+    one.sh("n1", "touch /run/end")
     event = stopped(one, pid)
     assert (event["how"], event["code"], event["asked"]) == ("exit", 3, None)
 
@@ -300,11 +305,12 @@ def rate(one: Ensemble) -> float:
 
 def still(one: Ensemble) -> list[dict[str, Any]]:
     """What the server has written once it writes no more: a timer that was under way when it froze may come due."""
+    pid = one.ask("n1", "status")["servers"]["server"]["pid"]
 
     def unchanged() -> list[dict[str, Any]]:
         lines = _lines(one)
         time.sleep(0.3)
-        return lines if _lines(one) == lines else []
+        return lines if one.state("n1", pid) == "S" and _lines(one) == lines else []
 
     found: list[dict[str, Any]] = wait_for(unchanged, "the server writes no more")
     return found
@@ -317,25 +323,27 @@ def leads_by(ms: float, verified: dict[str, Any]) -> bool:
 
 def ahead_s(one: Ensemble) -> float:
     """How far the server's wall clock is ahead of the host's, by what it wrote last."""
-    wall = written(one)[-1]["wall"]
-    return float((wall - int(one.sh("n1", "date +%s%N"))) / 1e9)
+    last = written(one)[-1]
+    booted = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)  # a lab's hosts have our clocks
+    return float(last["wall"] / 1e9 - booted - last["true_s"])
 
 
 def test_a_clock_that_jumps_is_ahead_and_the_hosts_is_not(clocked: Ensemble) -> None:
     verified = clocked.ask("n1", "clock", fault="f1", change="jump", offset_ms=600_000)
     assert leads_by(600_000, verified)
     assert 595 < ahead_s(clocked) < 605
-    assert abs(int(clocked.sh("n1", "date +%s%N")) - time.time_ns()) < 5e9
+    assert time.time_ns() <= int(clocked.sh("n1", "date +%s%N")) <= time.time_ns()
     verified = clocked.ask("n1", "undo", fault="f1")["clock"]
     assert verified["rate"] == pytest.approx(1, abs=verified["rate_error"] + 0.02)
     assert not any(line["back"] for line in written(clocked)), "no kernel's monotonic clock runs backwards"
 
 
 def test_a_skewed_clock_gains_at_its_rate_without_a_jump(clocked: Ensemble) -> None:
+    began = time.monotonic()
     verified = clocked.ask("n1", "clock", fault="f1", change="skew", rate=4.0)
     assert verified["rate"] == pytest.approx(4, abs=verified["rate_error"] + 0.02)
     assert verified["monotonic_rate"] == pytest.approx(4, abs=verified["rate_error"] + 0.02)
-    assert 0 < verified["lead_ms"] < 5000, "it did not jump"
+    assert 0 < verified["lead_ms"] < 1000 + 4000 * (time.monotonic() - began), "it did not jump"
     assert 3 < rate(clocked) < 5
     clocked.ask("n1", "undo", fault="f1")
     assert not any(line["back"] for line in written(clocked))

@@ -23,7 +23,7 @@ from harness.hosts.provision.lab import Lab
 from harness.runs import whole_hosts
 from harness.runs.whole_hosts import WholeHosts
 from nemesis.faults import Order
-from tests.lab.injected import RUNNING, ensemble
+from tests.lab.injected import RUNNING, STOP, ensemble
 
 SWITCH = """\
 #!/bin/sh
@@ -63,7 +63,7 @@ def test_a_frozen_host_stands_still_and_what_was_stopped_before_stays_stopped_wh
     assert hosts.outside is not None
     ssh = ["ssh", "-F", str(hosts.ssh_config), "n1"]
     with subprocess.Popen(
-        [*ssh, "sleep 600 & kill -STOP $!; echo $! $$; exec sleep 600"], stdout=subprocess.PIPE, text=True
+        [*ssh, f"sleep 600 & pid=$!; {STOP}; echo $pid $$; exec sleep 600"], stdout=subprocess.PIPE, text=True
     ) as login:
         assert login.stdout is not None
         stopped, running = login.stdout.readline().split()
@@ -74,7 +74,9 @@ def test_a_frozen_host_stands_still_and_what_was_stopped_before_stays_stopped_wh
             power.do(THAW, "n1")
         look = [*ssh, f"cat /proc/{stopped}/stat /proc/{running}/stat; kill -9 {stopped} {running}"]
         stats = subprocess.run(look, capture_output=True, text=True, timeout=60, check=True).stdout.splitlines()
-        assert [line.split()[2] for line in stats] == ["T", "S"]
+        of_stopped, of_running = (line.split()[2] for line in stats)
+        assert of_stopped == "T"
+        assert of_running in RUNNING
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "silent"])

@@ -23,6 +23,7 @@ from harness.systems.zookeeper.release import DEBIAN
 from harness.systems.zookeeper.txn_log import transactions
 from tests.checker.referee import judge
 from tests.checker.referee_case import INVALID
+from tests.lab.injected import STALL
 
 COMMAND = [sys.executable, "-c", "from harness.cli import main; main()", "run", "--system", "zookeeper", "--json"]
 """It is Debian's ZooKeeper, given as the jars of a release."""
@@ -33,7 +34,7 @@ pytestmark = pytest.mark.timeout(700)  # at a load of 36 the minute took five
 
 def stall(lab: Lab, host: str) -> None:
     """Nothing of the host's injector runs for a while: it measures what a starved host would."""
-    stop = "pid=$(cat /var/lib/onethrone/*/injector/pid) && kill -STOP $pid && sleep 0.6 && kill -CONT $pid"
+    stop = f"pid=$(cat /var/lib/onethrone/*/injector/pid) && {STALL}"
     subprocess.run(["ssh", "-F", lab.ssh_config, host, stop], check=True, timeout=60)
 
 

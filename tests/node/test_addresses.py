@@ -111,7 +111,7 @@ def test_a_dial_reaches_the_last_address_when_packets_to_the_others_are_dropped(
             for host in names.known["zk2"][:-1]:
                 stack.enter_context(dropping(host, PORT))
             stack.enter_context(socket.create_server((names.known["zk2"][-1], PORT)))
-            w.links.dial(Dial(1, ELECTION, 2, ("zk2", PORT), 1000))
+            w.links.dial(Dial(1, ELECTION, 2, ("zk2", PORT), 30_000))  # each attempt has a second for all addresses
             await w.until(lambda: w.told)
             assert w.told == [Connected(1)]
             assert len(w.lines) == 1
@@ -225,7 +225,7 @@ def test_names_that_strangers_advertise_never_hold_up_a_member(names: Names) -> 
             w.links.dial(Dial(2007, ELECTION, 99, (f"{net}.2", PORT), 60_000))
             await w.until(lambda: len(w.told) > refused)
             assert w.told.pop() == Connected(2007)
-        assert sum(thread.name == "lookup" for thread in threading.enumerate()) == addresses.MAX_STRANGE
+        await w.until(lambda: sum(one.name == "lookup" for one in threading.enumerate()) == addresses.MAX_STRANGE)
         w.links.close()
 
     run(main)

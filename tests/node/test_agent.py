@@ -28,11 +28,16 @@ from tests.ensembles import Servers
 
 THREE = dict.fromkeys(("n1", "n2", "n3"), "onethrone")
 DEADLINE_S = 90.0
+SESSION_MS = 90_000
+"""A client that waits for the answers to a burst is silent, and its session has to last as long."""
 
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     with Servers(tmp_path_factory.mktemp("three"), THREE) as servers:
+        for directory in servers.directories.values():
+            with (directory / "zoo.cfg").open("a") as file:
+                file.write(f"maxSessionTimeout={SESSION_MS}\n")
         servers.start()
         servers.wait_until_all_serve()
         yield servers
@@ -115,7 +120,7 @@ def receive(connection: socket.socket, count: int) -> list[bytes]:
     return frames
 
 
-CONNECT = struct.pack(">iqiqi16s", 0, 0, 4000, 0, 16, bytes(16))
+CONNECT = struct.pack(">iqiqi16s", 0, 0, SESSION_MS, 0, 16, bytes(16))
 
 
 def test_pipelined_requests_are_answered_in_order_and_a_read_sees_the_write_before_it(three: Servers) -> None:

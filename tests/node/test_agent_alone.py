@@ -37,8 +37,8 @@ class One:
         (folder / "myid").write_text("1\n")
         self.config = folder / "zoo.cfg"
         self.config.write_text(
-            f"tickTime=200\ninitLimit=5\nsyncLimit=5\ndataDir={folder}\nclientPort={self.client[1]}\n"
-            f"clientPortAddress={self.address}\nserver.1={self.address}:22888:23888\n"
+            f"tickTime=200\ninitLimit=5\nsyncLimit=300\ndataDir={folder}\nclientPort={self.client[1]}\n"
+            f"clientPortAddress={self.address}\nserver.1={self.address}:22888:23888\nmaxSessionTimeout=60000\n"
         )
         self.command = [sys.executable, str(self.archive), "serve", "--config", str(self.config)]
 
@@ -130,7 +130,7 @@ def test_a_wrong_configuration_ends_with_254_and_one_line_that_names_it(one: One
 def test_a_damaged_log_ends_with_254_and_one_line_that_names_file_and_offset(one: One, last: bool) -> None:
     with subprocess.Popen(one.command, stderr=subprocess.DEVNULL) as process:
         one.wait_until_it_serves()
-        with ZooKeeperClient.connect(socket.create_connection(one.client, 20)) as client:
+        with ZooKeeperClient.connect(socket.create_connection(one.client, 20), DEADLINE_S) as client:
             for number in range(3):
                 client.create(f"/{number}", b"x")
         process.kill()
@@ -163,14 +163,14 @@ def test_a_write_that_fails_stops_the_server_at_once_with_10(one: One) -> None:
     with subprocess.Popen(one.command, stderr=-3, preexec_fn=limit) as process:  # noqa: PLW1509 - one system call
         one.wait_until_it_serves()
         done = 0
-        client = ZooKeeperClient.connect(socket.create_connection(one.client, 20))
+        client = ZooKeeperClient.connect(socket.create_connection(one.client, 20), DEADLINE_S)
         with contextlib.suppress(Unknown):
             for done in range(100):
                 client.create(f"/{done}", bytes(200))
         assert process.wait(DEADLINE_S) == 10
     with subprocess.Popen(one.command, stderr=subprocess.DEVNULL) as process:
         one.wait_until_it_serves()
-        with ZooKeeperClient.connect(socket.create_connection(one.client, 20)) as client:
+        with ZooKeeperClient.connect(socket.create_connection(one.client, 20), DEADLINE_S) as client:
             assert len(client.get_children("/")) == done > 5
         process.kill()
 

@@ -53,6 +53,13 @@ class LinksAlone:
     async def connect(self, port: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         return await asyncio.open_connection(self.address, self.ports[port])
 
+    async def connect_saying(self, port: str, data: bytes) -> asyncio.StreamWriter:
+        """The data is there before the connection is accepted, so it is in time for the shortest patience."""
+        sock = socket.create_connection((self.address, self.ports[port]), DEADLINE_S)
+        sock.sendall(data)
+        _, writer = await asyncio.open_connection(sock=sock)
+        return writer
+
     async def until(self, condition: Callable[[], object]) -> None:
         async with asyncio.timeout(DEADLINE_S):
             while not condition():
@@ -165,9 +172,8 @@ def test_a_peer_that_stalls_is_closed_within_its_patience_with_one_line(sent: by
 
 def test_a_peer_that_said_all_it_began_may_be_silent_for_long() -> None:
     async def main() -> None:
-        async with world(tick_ms=500) as w:  # long enough for what is said at once to be heard in it, under load too
-            _, idle = await w.connect(ELECTION)
-            idle.write(encode(HELLO))
+        async with world(tick_ms=500) as w:
+            idle = await w.connect_saying(ELECTION, encode(HELLO))
             await w.until(lambda: len(w.told) == 2)
             for _ in range(3):  # three strangers are put out meanwhile, each after the whole patience
                 reader, writer = await w.connect(QUORUM)
@@ -247,19 +253,18 @@ def test_a_slow_reader_holds_up_requests_until_it_reads_and_never_what_else_is_s
 def test_a_reader_that_has_stopped_holds_up_requests_for_half_the_patience_at_most_and_is_lost() -> None:
     async def main() -> None:
         async with world(tick_ms=2000) as w:
-            _, stopped = await w.connect(QUORUM)
-            stopped.write(encode(QuorumPacket(PING, 0, None)))
+            stopped = await w.connect_saying(QUORUM, encode(QuorumPacket(PING, 0, None)))
             await w.until(lambda: len(w.told) == 2)
             while not w.links.slow:
                 w.links.send(Send(2, QuorumPacket(PING, 0, bytes(1 << 20))))
-            _, other = await w.connect(QUORUM)
-            other.write(encode(QuorumPacket(REQUEST, -1, b"x")))
+            other = await w.connect_saying(QUORUM, encode(QuorumPacket(REQUEST, -1, b"x")))
             await w.until(lambda: any(event == Received(4, QuorumPacket(REQUEST, -1, b"x")) for event in w.told))
             assert not w.links.slow
             await w.until(lambda: any(isinstance(event, Lost) for event in w.told))
             lost = [event for event in w.told if isinstance(event, Lost)]
             assert [event.conn for event in lost] == [2]
             assert "it does not read" in lost[0].reason
+            stopped.close()
             other.close()
 
     run(main)
@@ -285,8 +290,7 @@ def test_silent_strangers_make_room_for_a_newcomer() -> None:
 def test_a_hung_up_peer_that_never_reads_is_cut_off_at_last() -> None:
     async def main() -> None:
         async with world(tick_ms=300) as w:
-            _, writer = await w.connect(QUORUM)
-            writer.write(encode(QuorumPacket(PING, 0, None)))
+            writer = await w.connect_saying(QUORUM, encode(QuorumPacket(PING, 0, None)))
             await w.until(lambda: len(w.told) == 2)
             w.links.send(Send(2, SnapshotStream(1, bytes(3 * SLOW_FROM))))
             w.links.hang_up(HangUp(2))
