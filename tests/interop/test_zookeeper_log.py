@@ -351,18 +351,19 @@ def test_versions_without_phases_tell_roles_votes_and_the_epoch_of_a_leader(form
 RECORDED = sorted(Path(__file__).parent.glob("logs/recorded/*.log"))
 """What real servers logged at level INFO: server 1 of three joins server 3, which is killed, and then leads.
 
-3.8.0 is Debian's, run with the log4j patterns of Kafka and Strimzi.  The others ran with ZooKeeper's default pattern.
+3.8.0 is Debian's, run with the log4j patterns of Kafka and Strimzi.  The others ran with ZooKeeper's default pattern,
+except `3.9.3-iso-time-no-myid`.
 3.5.9 and 3.7.1 are from Apache Flink, which renames their packages.  The rest are Apache's jars as PySpark ships them.
 The journald files are the output of journalctl, from systemd 252.  3.7.1 ran in a podman container, and its files are
 the output of `podman logs` and of Docker Compose 5.5.1.
 
 No line was changed.  Left out are the lines before the start, those with local paths, the INFO lines of classes that
-have no part in elections, and in 3.5.9 and 3.7.1 the warnings `Cannot open channel`."""
+have no part in elections, and in some files the warnings `Cannot open channel`."""
 
 DERIVED = sorted(Path(__file__).parent.glob("logs/derived/*.log"))
 """These are not recordings: one stretch of the log of server 2 of three, rewritten in each layout and wording.
 
-No recording shows the timestamps of Docker's own engine, a line without `[myid]`, or a `T` in the time."""
+No recording shows the timestamps of Docker's own engine."""
 
 TOLD = [
     ("LOOKING", None, None, False),
