@@ -1,7 +1,7 @@
 """How soon a fault is in effect after the event that it waits for was written.
 
-Target: within 5 ms (median) on a quiet machine, for a server that is killed or paused.  The server writes down by the
-host's own monotonic clock when it wrote the event, so nothing is estimated.
+Target: within 5 ms (median) on a quiet machine, for a server that is killed, paused or cut off.  The server writes down
+by the host's own monotonic clock when it wrote the event, so nothing is estimated.
 """
 
 from __future__ import annotations
@@ -39,11 +39,9 @@ def test_a_fault_is_in_effect_within_5_ms_of_its_event() -> None:
                 injector.send(pending)
                 answer = injector.wait(pending, time.monotonic() + DEADLINE_S)
                 assert answer.ok, answer.error
-                written = int(hosts.sh("n1", f"tail -n 1 {DIRECTORY}/events").split()[1])
-                if do == "net":  # the server goes on to write; what the injector says has to do
-                    late_ms.append(answer.verified["late_ms"])
-                else:
-                    late_ms.append((answer.done_ns - written) / 1e6)  # a lab shares the controller's clock
+                times = map(int, hosts.sh("n1", f"tail -n 20 {DIRECTORY}/events").split()[1::2])
+                written = max(time_ns for time_ns in times if time_ns <= answer.began_ns)  # a cut server writes on
+                late_ms.append((answer.done_ns - written) / 1e6)  # a lab shares the controller's clock
                 said_ms.append(answer.verified["late_ms"])
                 hosts.ask("n1", "undo", fault=f"{do}{number}")
             figures[do] = {
@@ -52,5 +50,4 @@ def test_a_fault_is_in_effect_within_5_ms_of_its_event() -> None:
                 "said_median": round(statistics.median(said_ms), 2),
             }
     print(json.dumps({"benchmark": "trigger_latency_ms", "rounds": ROUNDS, **figures}))
-    assert figures["kill"]["median"] <= 5
-    assert figures["pause"]["median"] <= 5
+    assert all(figure["median"] <= 5 for figure in figures.values())
