@@ -20,6 +20,9 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Any, NamedTuple
 
+import msgspec
+from msgspec.structs import replace
+
 from harness.explore.local import (
     ACCEPTED,
     ACKNOWLEDGED,
@@ -78,7 +81,7 @@ class ExplorationBounds(NamedTuple):
     writes: int = 0
 
 
-class Way(NamedTuple):
+class Way(msgspec.Struct, gc=False):
     """One way on.  `acts` are what happens to servers, in order: (sid, event, how many effects are performed, or -1 for
     all).  Acts of sid 0 are the world's: (0, (LATER, ns)), (0, (CUT, servers)), (0, (HEAL,)); a death is
     (sid, (DIES,), 0)."""
@@ -163,28 +166,39 @@ class Ensembles:
         """The usual one comes first."""
         found: list[Way] = []
         for way in chain(self._arrivals(state), self._timers(state)):
-            deaths, self._deaths = self._deaths, []
-            found += [way, *deaths] if not found else [each._replace(reorderings=1) for each in (way, *deaths)]
+            way.reorderings = 1 if found else 0
+            self._add(way, found)
         quiet = not found
         if quiet:
             found = [self._later(state)]
-        found[0] = found[0]._replace(usual=True)
+        found[0].usual = True
         for way in self._faults(state, quiet):
-            deaths, self._deaths = self._deaths, []
-            found += [way, *[each._replace(reorderings=way.reorderings) for each in deaths]]
+            self._add(way, found)
         within = [way for way in found if self._is_within(way)]
         self.beyond += len(found) - len(within)
         return within
 
+    def _add(self, way: Way, found: list[Way]) -> None:
+        """Adds the way that was just made, and those on which a server dies in the middle of it."""
+        found.append(way)
+        if self._deaths:
+            found += [replace(death, reorderings=way.reorderings) for death in self._deaths]
+            self._deaths = []
+
     def _is_within(self, way: Way) -> bool:
-        local, epochs, rounds = self.local, self.bounds.epochs, self.rounds
-        return all(local[number].epoch <= epochs and local[number].round <= rounds for number in way.state[0])
+        for number in way.state[0]:
+            local = self.local[number]
+            if local.epoch > self.bounds.epochs or local.round > self.rounds:
+                return False
+        return True
 
     def _arrivals(self, state: State) -> Iterator[Way]:  # noqa: PLR0912 - a branch for each thing that arrives
         servers, links, rest = state
         cut = rest[DIVIDED]
         for at, link in enumerate(links):
-            _, dialler, acceptor, mine, _, status = link[:6]
+            _, dialler, acceptor, mine, _, status, sent, answered, _, _ = link
+            if not (sent or answered or status == DIALLING):
+                continue
             if cut and (cut >> dialler ^ cut >> acceptor) & 1:
                 continue
             before = Way(0, (servers, links[:at] + links[at + 1 :], rest), (), "")
@@ -208,7 +222,7 @@ class Ensembles:
                         yield self._step(way, sid, (MESSAGE, label, queue[0]))
                 if queue[0] < 0 or queue[-1] == DEAD:
                     if label == UNTOLD:
-                        yield before
+                        yield replace(before)  # a copy, since `ways` changes what it is given
                     else:
                         yield self._step(before, sid, (LOST, label, "closed by the peer"))
 
@@ -220,7 +234,7 @@ class Ensembles:
         servers, links, rest = way.state
         for at, each in enumerate(links):
             if each[:3] == link[:3] and each[4] == UNTOLD and each[6] and each[6][0] >= 0:
-                way = way._replace(state=(servers, links[:at] + links[at + 1 :], rest))
+                way = replace(way, state=(servers, links[:at] + links[at + 1 :], rest))
                 return self._accept(way, _with(each, 6, each[6][1:]), each[6][0])
         return way
 
@@ -228,7 +242,7 @@ class Ensembles:
         port, dialler, acceptor = link[:3]
         servers, links, rest = before.state
         label = len(self.local[servers[acceptor - 1]].conns)
-        way = before._replace(state=(servers, (*links, _with(link, 4, label)), rest))
+        way = replace(before, state=(servers, (*links, _with(link, 4, label)), rest))
         return self._step(way, acceptor, (ACCEPTED, dialler, PORTS[port], message))
 
     def _timers(self, state: State) -> Iterator[Way]:
@@ -240,6 +254,8 @@ class Ensembles:
                     yield self._step(way, local.sid, (TIMER, name))
         servers, links, rest = state
         for at, link in enumerate(links):
+            if link[8] and link[9]:
+                continue
             for end in (0, 1):
                 if link[8 + end] == 0:
                     others = links[:at] + links[at + 1 :]
@@ -381,7 +397,7 @@ class Ensembles:
         after.sort()
         rest = (rest[CRASHES] - 1, *rest[1:])
         servers = (*servers[: sid - 1], dead, *servers[sid:])
-        return before._replace(state=(servers, tuple(after), rest), wrong=before.wrong or self.local[dead].wrong)
+        return replace(before, state=(servers, tuple(after), rest), wrong=before.wrong or self.local[dead].wrong)
 
 
 def _close(link: list[Any], end: int, how: int) -> bool:

@@ -29,6 +29,7 @@ PAST: Final = 2_000 * MS
 """The longest limit of an ensemble with the settings of `harness.explore.ensemble`."""
 
 _SHARED = frozenset((str, bytes, bool, float, type(None), Config, Majority, Hierarchical, Notification, QuorumPacket))
+_OWN_KEYS = _SHARED - {Config, Majority, Hierarchical} | {int}
 _REPLACED = frozenset(("addresses", "reported"))
 """Fields that the core never changes but by putting another value there; they hold neither times nor connections."""
 
@@ -65,10 +66,10 @@ def _copied(  # noqa: PLR0911 - one for each kind of value
         copy = kind([_copied(each, passed, conns, copies) for each in value])
     else:
         copy = object.__new__(kind)
-        fields = copy.__dict__
-        for name, field in value.__dict__.items():
-            shared = field.__class__ in _SHARED or name in _REPLACED
-            fields[name] = field if shared else _copied(field, passed, conns, copies)
+        copy.__dict__ = fields = value.__dict__.copy()
+        for name, field in fields.items():
+            if field >= _LOWEST if type(field) is int else not (type(field) in _SHARED or name in _REPLACED):
+                fields[name] = _copied(field, passed, conns, copies)
     copies[id(value)] = copy
     return copy
 
@@ -76,7 +77,7 @@ def _copied(  # noqa: PLR0911 - one for each kind of value
 def key(value: Any) -> Hashable:  # noqa: PLR0911 - one for each kind of value
     """What two states have in common that the core cannot tell apart."""
     kind = value.__class__
-    if kind is int or kind is str:
+    if kind in _OWN_KEYS:
         return value  # type: ignore[no-any-return]
     if kind is dict:
         items = [(name, key(each)) for name, each in value.items()]
@@ -84,14 +85,14 @@ def key(value: Any) -> Hashable:  # noqa: PLR0911 - one for each kind of value
             items.sort(key=_first)
         return tuple(items)
     if kind in _SHARED:
-        return None if kind in (Config, Majority, Hierarchical) else value
+        return None  # the same in all states
     if kind is list or kind is tuple:
         return tuple([key(each) for each in value])
     if isinstance(value, tuple | frozenset):
         return value
     if kind is set:
         return frozenset(value)
-    return tuple([key(field) for field in value.__dict__.values()])
+    return tuple([field if type(field) in _OWN_KEYS else key(field) for field in value.__dict__.values()])
 
 
 def _first(item: tuple[Any, Any]) -> Any:

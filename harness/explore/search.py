@@ -98,7 +98,8 @@ class StateQueue:
     def _put_away(self) -> None:
         if self._file is None:
             self._file = tempfile.TemporaryFile()  # noqa: SIM115 - it lives as long as the queue
-        marshal.dump(self._last, self._file)
+        packed = marshal.dumps(self._last)
+        self._file.write(len(packed).to_bytes(8) + packed)  # `marshal.load` would call the file for every number
         self._last = []
 
     def drain(self) -> Iterator[Waiting]:
@@ -108,7 +109,7 @@ class StateQueue:
             end = file.tell()
             file.seek(0)
             while file.tell() < end:
-                for waiting in marshal.load(file):
+                for waiting in marshal.loads(file.read(int.from_bytes(file.read(8)))):
                     self._count -= 1
                     yield waiting
             file.close()
@@ -330,7 +331,7 @@ def _crc(file: IO[bytes]) -> int:
 
 def _begin() -> bytes:
     """What a saved exploration begins with.  The states of another core would be other states."""
-    return f"onethrone exploration {code_version()}\n".encode()
+    return f"onethrone exploration 2 {code_version()}\n".encode()
 
 
 def memory() -> int:
