@@ -63,6 +63,7 @@ GARBAGE_MAX = 50_000
 
 SWITCH = "ONETHRONE_COMPILED"
 _BUILT = _ROOT / "build" / "compiled"
+_SLOTS = Path(__file__).with_name("slots.h")
 
 
 def use() -> bool:
@@ -111,7 +112,7 @@ def _source(module: str) -> Path:
 
 def _stamp() -> str:
     made_of = hashlib.sha256(f"{sys.version} {sysconfig.get_platform()}".encode())
-    for source in map(_source, (*MODULES, __name__ if __name__ != "__main__" else "harness.simulator.compiled")):
+    for source in (*map(_source, MODULES), Path(__file__), _SLOTS):
         made_of.update(source.read_bytes())
     return made_of.hexdigest()
 
@@ -145,6 +146,7 @@ def build() -> None:
     extensions = mypycify(sources, opt_level="3", debug_level="0", multi_file=True, target_dir=str(making / "c"))
     for extension in extensions:  # calls go straight to their functions, and not by the linker's table
         extension.extra_compile_args = [*extension.extra_compile_args, "-fno-semantic-interposition", "-fno-plt"]
+        extension.extra_compile_args += ["-include", str(_SLOTS)]
         extension.extra_link_args = ["-Wl,-Bsymbolic"]
     command = Distribution({"ext_modules": extensions}).get_command_obj("build_ext")
     command.build_lib, command.build_temp, command.parallel = str(making), str(making / "o"), os.cpu_count()
