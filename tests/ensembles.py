@@ -188,9 +188,10 @@ class Servers:
         return {"f": f, "value": value} | {clock: ns for clock, ns in at.items() if ns is not None}
 
     def close(self) -> None:
-        for host in self.processes:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(self.pid(host), signal.SIGKILL)
+        for host, process in self.processes.items():
+            if process.poll() is None:  # or its id may be another process's by now
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(self.pid(host), signal.SIGKILL)
         for process in self.processes.values():
             process.wait(20)
 

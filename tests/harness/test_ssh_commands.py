@@ -167,6 +167,21 @@ def test_a_lost_connection_is_told_to_who_waits_and_made_again_for_who_comes(ssh
         assert remote.run("echo again").text == "again"
 
 
+def test_a_connection_is_lost_as_soon_as_its_channels_are(
+    sshd: Sshd, ssh: SshTransport, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unlink, heard = vars(Channel)["_unlink"], threading.Event()
+    with Remote("here", sshd.config, ssh=ssh) as remote:
+        process = remote.spawn("cat")
+        monkeypatch.setattr(Channel, "_unlink", lambda channel: (unlink(channel), heard.wait(60)))
+        sshd.signal_sessions(signal.SIGKILL)
+        try:
+            with pytest.raises(ConnectionLost):
+                process.read_line(60)
+        finally:
+            heard.set()
+
+
 def test_only_what_may_run_twice_runs_twice(sshd: Sshd, tmp_path: Path, ssh: SshTransport) -> None:
     """The first run kills its own connection; whether a command ran then is unknown, so it is not run again unasked."""
     with Remote("here", sshd.config, ssh=ssh) as remote:

@@ -76,7 +76,8 @@ class SshConnection:
 
     @property
     def alive(self) -> bool:
-        return self.transport.is_active()
+        # paramiko wakes the readers of its channels first, and only then says that it is not active any more.
+        return self.transport.is_active() and not isinstance(self.transport.saved_exception, EOFError | OSError)
 
     def close(self) -> None:
         self.transport.close()
@@ -99,24 +100,31 @@ class SshConnection:
                 remedy=f"{SESSIONS_MAX} commands are still running over this connection; give them shorter deadlines.",
             )
         try:
-            while True:
-                try:
-                    return self.transport.open_session(timeout=max(0.001, deadline.left_s()))
-                except ChannelException as error:
-                    if deadline.left_s() <= _OPEN_RETRY_S:
-                        raise HostError(
-                            self.name,
-                            f"sshd refused a channel for {deadline.seconds:g} s: {error.text}",
-                            remedy="Its MaxSessions is too low, or others use up its sessions: "
-                            f"set MaxSessions to 10 in the host's sshd_config (this connection needs {SESSIONS_MAX}).",
-                        ) from None
-                    time.sleep(random.uniform(_OPEN_RETRY_S / 2, _OPEN_RETRY_S))
+            return self._open_channel(deadline)
         except (SSHException, EOFError, OSError) as error:
             self.sessions.release()
             raise self.failed("a channel could not be opened", error, deadline) from None
         except HostError:
             self.sessions.release()
             raise
+
+    def _open_channel(self, deadline: Deadline) -> Channel:
+        refusal = None
+        while refusal is None or deadline.left_s() > _OPEN_RETRY_S:
+            try:
+                return self.transport.open_session(timeout=max(0.001, deadline.left_s()))
+            except ChannelException as error:
+                refusal = error
+                time.sleep(random.uniform(_OPEN_RETRY_S / 2, _OPEN_RETRY_S))
+            except SSHException:
+                if refusal is None or not deadline.passed:  # the last try may have no time to hear its refusal
+                    raise
+        raise HostError(
+            self.name,
+            f"sshd refused a channel for {deadline.seconds:g} s: {refusal.text}",
+            remedy="Its MaxSessions is too low, or others use up its sessions: "
+            f"set MaxSessions to 10 in the host's sshd_config (this connection needs {SESSIONS_MAX}).",
+        )
 
     def close_session(self, channel: Channel) -> None:
         with contextlib.suppress(SSHException, EOFError, OSError):

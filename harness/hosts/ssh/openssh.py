@@ -177,14 +177,15 @@ def _attach(master: Master, name: str, place: str, ssh_config: Path | None, dead
             with contextlib.suppress(FileNotFoundError):
                 sock.connect(str(master.socket_path))
                 break
-            if master.process.poll() is not None:
+            ended = master.process.poll() is not None
+            if deadline.passed:  # ssh may have ended for the same reason
+                raise TimeoutError
+            if ended:
                 said = master.said()
                 refused = re.search(_REFUSED, said)
                 what = f"OpenSSH could not {'log in to' if refused else 'connect to'} {place}"
                 remedy = f"Try: {login_command(name, ssh_config)}"
                 raise (HostError if refused else ConnectionLost)(name, what, output=said, remedy=remedy)
-            if deadline.passed:
-                raise TimeoutError
             time.sleep(min(_POLL_S, deadline.left_s()))
         _ask_for_proxy(sock)
         return _MasterTransport(sock)
