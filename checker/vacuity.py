@@ -26,6 +26,7 @@ What is missing must not accuse.
     the first leadership may be among them.
 *   A violation that rests on the order of two reports of one host is withdrawn when reports of that host were late.
 *   Every violation is withdrawn from the start of a fault that `forgets`: no protocol survives a disk that lies.
+    A start that failed did not happen.
 *   After a cut, the last 30 s prove no silence (or two leases and 10 s, where the run states its lease): reports of
     that time may have been on their way.
 """
@@ -81,21 +82,34 @@ class Happened:
         self.verified: Counter[str] = Counter()
         """Kind of fault -> how many of them were verified."""
         self.end: End | None = None
-        self.lie: Op | None = None
-        """The start of the first fault that takes back what a server has synced."""
+        self._lies: list[Op] = []
+        """The ops that start a fault which takes back what a server has synced."""
+        self._invoked: dict[str, Op] = {}
+        """By fault: the `invoke` among them that has no answer yet."""
 
     def excuses(self, violation: Violation) -> bool:
-        """Whether a disk may have lied before it.  The time of a report may be wrong, so its index counts, too."""
-        lie = self.lie
-        return lie is not None and (violation.time >= lie.time or any(op > lie.index for op in violation.ops))
+        """Whether a disk may have lied before it.
+
+        The time of a report may be wrong, so its index counts, too.  The time at which a bound ran out allows for that.
+        """
+        last = -1 if violation.promise in LIVENESS else max(violation.ops, default=-1)
+        return any(violation.time >= lie.time or last > lie.index for lie in self._lies)
+
+    def _note_lie(self, start: Op) -> None:
+        invoke = self._invoked.pop(start.value.fault, None)
+        if start.type == "fail":
+            self._lies = [lie for lie in self._lies if lie is not invoke]
+        elif start.value.forgets:
+            self._lies.append(start)
+            if start.type == "invoke":
+                self._invoked[start.value.fault] = start
 
     def feed(self, op: Op) -> None:
         value = op.value
         if type(value) is End:
             self.end = value
         elif value.step == "start":
-            if value.forgets and self.lie is None:
-                self.lie = op
+            self._note_lie(op)
             if op.type == "invoke":
                 self.faults[op.f] += 1
             elif op.type == "ok" and value.shown:

@@ -22,6 +22,8 @@ from tests.checker.random_run import RandomRun
 
 GROUPED = 0.15
 """Part of the histories with two groups."""
+LYING = 0.15
+"""Part of the histories in which faults make a disk lie."""
 MUTATED = 0.4
 """Part of the histories of which a few ops are changed at random."""
 
@@ -63,6 +65,8 @@ def random_history(seed: int) -> RandomHistory:
     if rng.random() < MUTATED:
         for _ in range(rng.choice((1, 1, 2, 5))):
             mutate(ops, rng)
+    if rng.random() < LYING:
+        ops = with_lies(ops, rng)
     indexed = [{"index": index, **op} for index, op in enumerate(ops)]
     if run.chance["lost-line"]:
         # A file without the lines that name its hosts and groups is refused.
@@ -121,6 +125,20 @@ def in_groups(ops: list[Value], voters: list[str], rng: random.Random) -> list[V
             continue
         groups = ["a"] + ["b"] * (rng.random() < chance)
         found += [{**op, "value": {**op["value"], "group": group}} for group in groups]
+    return found
+
+
+def with_lies(ops: list[Value], rng: random.Random) -> list[Value]:
+    """The same run, in which some faults say `forgets`, and the starts of some of these fail or stay in doubt."""
+    answers: dict[str, str | None] = {}
+    found = [dict(op) for op in ops]
+    for op in found:
+        if op["process"] == "nemesis":
+            answer = answers.setdefault(op["value"]["fault"], rng.choice((None, "ok", "ok", "info", "fail", "fail")))
+            if answer and rng.random() < 0.9:
+                op["value"] = {**op["value"], "forgets": True}
+            if answer and (op["type"], op["value"]["step"]) == ("ok", "start"):
+                op["type"] = answer
     return found
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from functools import cached_property
 
 from tests.checker.referee_world import (
@@ -122,19 +122,35 @@ class Case:
         """The hosts of which reports may be missing, for whatever reason."""
         return set(self.ensemble.sids) if self.lines_missing or self.late else self.events_missing
 
-    def of_silence(self, violations: Iterable[str], *, unknown: bool) -> str:
-        """The verdict where each violation rests on what a host did not report; `unknown`: there are reasons for it."""
-        guilty = set(violations)
-        if guilty - self.silent_hosts():
-            return INVALID
-        return UNKNOWN if unknown or guilty else VALID
+    @cached_property
+    def lies(self) -> list[Value]:
+        """The ops from which on a disk may have lied."""
+        starts = [op for op in self.sorted if op["process"] == "nemesis" and op["value"]["step"] == "start"]
+        found = []
+        for n, op in enumerate(starts):
+            answers = [later["type"] for later in starts[n + 1 :] if later["value"]["fault"] == op["value"]["fault"]]
+            failed = op["type"] == "fail" or (op["type"] == "invoke" and answers[:1] == ["fail"])
+            if op["value"].get("forgets") and not failed:
+                found.append(op)
+        return found
 
-    def of_time(self, *, broken: bool, unknown: bool) -> str:
-        """The same where a violation rests on what all voters reported, and on their being able to."""
-        if broken and not (self.silent_hosts() | self.hindered).intersection(self.ensemble.voters):
-            return INVALID
-        return UNKNOWN if unknown or broken else VALID
+    def after_a_lie(self, time: float, proof: Sequence[Value] = ()) -> bool:
+        return any(time >= lie["time"] or any(op["index"] > lie["index"] for op in proof) for lie in self.lies)
 
-    def of_order(self, guilty: set[str]) -> str:
-        """The verdict on hosts whose reports prove something by their order alone."""
-        return INVALID if guilty - self.late else UNKNOWN if guilty else VALID
+    def of_proofs(self, proofs: Sequence[Sequence[Value]], *, unknown: bool) -> str:
+        """The verdict on violations, each a list of ops whose first has its time; `unknown`: there are reasons."""
+        if not all(self.after_a_lie(proof[0]["time"], proof) for proof in proofs):
+            return INVALID
+        return UNKNOWN if unknown or proofs else VALID
+
+    def of_time(self, ran_out: Sequence[float], *, unknown: bool) -> str:
+        """The verdict on bounds that ran out at these times.  That rests on what all voters reported."""
+        heard = not (self.silent_hosts() | self.hindered).intersection(self.ensemble.voters)
+        if heard and not all(map(self.after_a_lie, ran_out)):
+            return INVALID
+        return UNKNOWN if unknown or ran_out else VALID
+
+    def of_order(self, proofs: Sequence[Sequence[Value]], *, unknown: bool = False) -> str:
+        """As `of_proofs`, where two reports of one host prove something by their order alone."""
+        sure = [ops for ops in proofs if not any([op["process"] for op in ops] == [host] * 2 for host in self.late)]
+        return self.of_proofs(sure, unknown=unknown or bool(proofs))

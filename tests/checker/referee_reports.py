@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from tests.checker.referee_case import INVALID, NOT_JUDGED, UNKNOWN, VALID, Case
+from tests.checker.referee_case import NOT_JUDGED, Case
 from tests.checker.referee_world import Value, earliest, is_established, is_number, is_silent, latest, said
 
 
 def unique_leader(case: Case) -> str:
-    taken: dict[int, list[str]] = {}
-    for host, reports in case.reports.items():
+    taken: dict[int, list[Value]] = {}
+    for reports in case.reports.values():
         before = None  # the epoch in which the previous report was an established leader
         for op in reports:
             leading = op["f"] == "state" and is_established(op["value"])
@@ -18,33 +18,32 @@ def unique_leader(case: Case) -> str:
             if op["f"] == "state" and is_silent(op["value"]) and op["value"].get("epoch") in (None, before):
                 continue
             if epoch is not None and epoch != before:
-                taken.setdefault(epoch, []).append(host)
+                taken.setdefault(epoch, []).append(op)
             before = epoch
-    again = {host for hosts in taken.values() for host in hosts if hosts.count(host) > 1}
-    if any(len(set(hosts)) > 1 for hosts in taken.values()) or again - case.late:
-        return INVALID
-    return UNKNOWN if again else VALID
+    in_order = [sorted(ops, key=case.sorted.index) for ops in taken.values() if len(ops) > 1]
+    return case.of_order([[op, first] for first, *others in in_order for op in others])
 
 
 def epochs(case: Case) -> str:
-    reported = broken = withdrawn = False
-    for host, reports in case.reports.items():
+    reported = False
+    proofs = []
+    for reports in case.reports.values():
         floor = last = -1
+        of_floor: Value = {}
+        of_last: Value = {}
         for op in reports:
             accepted, current = said(op).get("accepted_epoch"), said(op).get("current_epoch")
-            fell = (accepted is not None and accepted < floor) or (current is not None and current < last)
-            withdrawn |= fell and host in case.late
-            broken |= fell and host not in case.late
-            broken |= accepted is not None and current is not None and current > accepted
             if accepted is not None:
-                floor = accepted
-            elif current is not None:
-                floor = max(floor, current)
-            last = last if current is None else current
+                proofs += [[op, of_floor]] if accepted < floor else []
+                proofs += [[op]] if current is not None and current > accepted else []
+                floor, of_floor = accepted, op
+            elif current is not None and current > floor:
+                floor, of_floor = current, op
+            if current is not None:
+                proofs += [[op, of_last]] if current < last else []
+                last, of_last = current, op
             reported |= accepted is not None or current is not None
-    if broken:
-        return INVALID
-    return VALID if reported and not withdrawn else UNKNOWN
+    return case.of_order(proofs, unknown=not reported)
 
 
 def is_lost(vote: Value, later: Value) -> bool:
@@ -56,30 +55,32 @@ def is_lost(vote: Value, later: Value) -> bool:
 
 def votes(case: Case) -> str:
     reported = False
-    lost: set[str] = set()
-    for host, ops in case.said_by.items():
+    lost = []
+    for ops in case.said_by.values():
         for f in ("state", "stored"):
-            granted = [vote for op in ops if op["f"] == f and (vote := said(op).get("granted")) is not None]
+            granted = [op for op in ops if op["f"] == f and said(op).get("granted") is not None]
             reported |= bool(granted)
-            lost |= {host} if any(is_lost(one, two) for one, two in pairwise(granted)) else set()
+            lost += [
+                [two, one] for one, two in pairwise(granted) if is_lost(said(one)["granted"], said(two)["granted"])
+            ]
     return case.of_order(lost) if reported else NOT_JUDGED
 
 
 def stored(case: Case) -> str:
     compared = False
-    lost: set[str] = set()
-    for host, ops in case.said_by.items():
+    lost = []
+    for ops in case.said_by.values():
         for n, disk in enumerate(ops):
             before = [op for op in ops[:n] if op["f"] != "stored"] if disk["f"] == "stored" else []
             if not before or before[-1]["f"] != "stopped":
                 continue
             for field in ("accepted_epoch", "current_epoch", "granted"):
-                reported = [said(op).get(field) for op in before if op["f"] != "stopped"]
-                last = next((value for value in reversed(reported) if value is not None), None)
+                reported = [op for op in before if op["f"] != "stopped" and said(op).get(field) is not None]
                 found = said(disk).get(field)
-                if last is not None and found is not None:
-                    compared = True
-                    lost |= {host} if (is_lost(last, found) if field == "granted" else found < last) else set()
+                if reported and found is not None:
+                    compared, last = True, said(reported[-1])[field]
+                    if is_lost(last, found) if field == "granted" else found < last:
+                        lost.append([disk, reported[-1]])
     return case.of_order(lost) if compared else NOT_JUDGED
 
 
@@ -102,10 +103,12 @@ def leaderships(reports: list[Value]) -> list[list[Value]]:
 
 def leader_history(case: Case) -> str:
     judged = shown = joined = False
+    proofs = []
     is_quorum = case.ensemble.is_quorum
     for host, sid in case.ensemble.sids.items():
         for reports in leaderships(case.reports[host]):
-            if not any(is_established(op["value"]) for op in reports):
+            established = [op for op in reports if is_established(op["value"])]
+            if not established:
                 continue
             for op in reports:
                 evidence = op["value"].get("evidence") or {}
@@ -120,30 +123,37 @@ def leader_history(case: Case) -> str:
                     if not (is_number(epoch) and is_number(zxid) and (epoch, zxid) > tuple(own))
                 }
                 if is_quorum(int(other) for other in acks) and not is_quorum(not_greater | {sid}):
-                    if is_established(op["value"]) or host not in case.silent_hosts():
-                        return INVALID
+                    if is_established(op["value"]):
+                        proofs.append([op])
+                    elif host not in case.silent_hosts():
+                        proofs.append([op, established[0]])
                     joined = True
-    return UNKNOWN if joined or (shown and not judged) else VALID
+    return case.of_proofs(proofs, unknown=joined or (shown and not judged))
 
 
 def evidence(case: Case) -> str:
-    guilty = set()
+    proofs = []
     ever = doubtful = False
     for host, reports in case.reports.items():
         for leadership in leaderships(reports):
             established = [op for op in leadership if is_established(op["value"])]
             ever |= bool(established)
-            for kind in lacks_evidence(case, host, leadership):
+            never = []
+            for kind, showing in lacks_evidence(case, host, leadership).items():
                 ending = next((op for before, op in pairwise(reports) if before is leadership[-1]), None)
                 if ending is None:
-                    excused = not established or owed_since(kind, established) > shown_until(case)
+                    excused = not established or latest(owing(kind, established)) > shown_until(case)
                 else:
                     silent = all((op["value"].get("evidence") or {}).get(kind) is None for op in leadership)
-                    excused = silent and is_kill(ending) and had_no_time(case, ending, owed_since(kind, established))
-                if not excused:
-                    guilty.add(host)
+                    excused = silent and is_kill(ending) and had_no_time(case, ending, latest(owing(kind, established)))
+                if not excused and showing:
+                    proofs.append([showing[-1], showing[0]])
+                elif not excused:
+                    never.append(owing(kind, established))
                 doubtful |= bool(established)
-    return case.of_silence(guilty, unknown=doubtful or not ever)
+            proofs += [[min(never, key=leadership.index)]] if never else []
+    heard = [proof for proof in proofs if proof[0]["process"] not in case.silent_hosts()]
+    return case.of_proofs(heard, unknown=doubtful or not ever or bool(proofs))
 
 
 def had_no_time(case: Case, kill: Value, since: int) -> bool:
@@ -159,10 +169,10 @@ def is_kill(op: Value) -> bool:
     return op["f"] == "stopped" and said(op).get("how") in ("signal", "power")
 
 
-def owed_since(kind: str, established: list[Value]) -> int:
-    """The latest time at which a leadership came to owe evidence of a kind that it lacks."""
+def owing(kind: str, established: list[Value]) -> Value:
+    """The report with which a leadership came to owe evidence of a kind that it lacks."""
     broadcast = kind == "newleader_acks"
-    return next(latest(op) for op in established if not broadcast or op["value"].get("phase") == "broadcast")
+    return next(op for op in established if not broadcast or op["value"].get("phase") == "broadcast")
 
 
 def shown_until(case: Case) -> float:
@@ -170,12 +180,14 @@ def shown_until(case: Case) -> float:
     return case.known_until() if case.end is None else max(op["time"] for op in case.sorted) - 10**9
 
 
-def lacks_evidence(case: Case, host: str, reports: list[Value]) -> list[str]:
-    """The kinds of evidence that a leadership must show and did not."""
+def lacks_evidence(case: Case, host: str, reports: list[Value]) -> dict[str, list[Value]]:
+    """The kinds of evidence that a leadership must show and did not, with the reports that added to each."""
+    showing: dict[str, list[Value]] = {}
     shown: dict[str, set[int]] = {}
     established = elected = False  # whether it was reported as such by then, and whether it showed votes before
     for op in reports:
         evidence = op["value"].get("evidence") or {}
+        sizes = {kind: len(sids) for kind, sids in shown.items()}
         established |= is_established(op["value"])
         elected |= not established and evidence.get("votes") is not None
         if evidence.get("votes") is not None and not (established and elected):
@@ -183,12 +195,15 @@ def lacks_evidence(case: Case, host: str, reports: list[Value]) -> list[str]:
         for kind in ("epoch_acks", "newleader_acks"):
             if evidence.get(kind) is not None:
                 shown.setdefault(kind, set()).update(int(sid) for sid in evidence[kind])
+        for kind, sids in shown.items():
+            if len(sids) != sizes.get(kind):
+                showing.setdefault(kind, []).append(op)
     must = {"votes"} & set(shown)
     for op in reports:
         if is_established(op["value"]):
             must |= {"votes", "epoch_acks"}
             must |= {"newleader_acks"} if op["value"].get("phase") == "broadcast" else set()
-    return [kind for kind in must if not case.ensemble.is_quorum(shown.get(kind, ()))]
+    return {kind: showing.get(kind, []) for kind in must if not case.ensemble.is_quorum(shown.get(kind, ()))}
 
 
 def votes_for(leader: int, report: Value) -> set[int]:

@@ -161,7 +161,7 @@ def convergence(case: Case) -> str:
     )
     if tells_of_long_ago(case):
         return UNKNOWN
-    broken = False
+    ran_out = []
     owed = [world.situation.majority for world in case.worlds]
     spells: dict[str, list[Spell]] = {}  # most histories have no window that is long enough to need them
     for n, over in spans(owed):
@@ -174,9 +174,10 @@ def convergence(case: Case) -> str:
             spells = spells or {voter: spells_of(case, voter) for voter in case.ensemble.voters}
             last = opens  # up to when the majority was without a leader at most
             for begin, end in sorted([*may_have_converged(case, spells, majority), (until, until)]):
-                broken |= min(begin, until) - last > bound
+                if min(begin, until) - last > bound:
+                    ran_out.append(last + bound)
                 last = max(last, end)
-    return case.of_time(broken=broken, unknown=not (is_shown(case, "majority") and is_shown(case, "everyone")))
+    return case.of_time(ran_out, unknown=not (is_shown(case, "majority") and is_shown(case, "everyone")))
 
 
 def tells_of_long_ago(case: Case) -> bool:
@@ -217,14 +218,15 @@ def stepping_down(case: Case) -> str:
     settings = case.value["settings"]
     bound = case.bound("stepping_down_s", max(settings["init_limit"], settings["sync_limit"]) + 2, 1000)
     alone = [world.lead_without_quorum() for world in case.worlds]
-    broken = any(
-        end - begin > bound
+    ran_out = [
+        begin + bound
         for leader in set().union(*alone)
         for n, over in spans([leader in leaders for leaders in alone])
         if leader in alone[n]
         for begin, end in measured(case, n, over, frozenset({leader}), lambda op, _: not is_established(op["value"]))
-    )
-    return case.of_time(broken=broken, unknown=False)
+        if end - begin > bound
+    ]
+    return case.of_time(ran_out, unknown=False)
 
 
 def partial_connectivity(case: Case) -> dict[str, float]:

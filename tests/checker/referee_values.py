@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.checker.referee_case import INVALID, UNKNOWN, VALID, Case
+from tests.checker.referee_case import Case
 from tests.checker.referee_world import is_client, said
 
 CLIENTS = ("create", "read", "read-all")
@@ -15,7 +15,8 @@ def durability(case: Case) -> str:
     failed: set[int] = set()
     committed: set[int] = set()
     returned_ever: set[int] = set()
-    acknowledged = broken = untried = False
+    acknowledged = untried = False
+    showing = []  # the answers that show a violation
     invoked: dict[Any, tuple[bool, set[int]]] = {}  # whether a final read, and what was committed at the invoke
     read_at_the_end: set[str] = set()
     phase = ""
@@ -34,6 +35,7 @@ def durability(case: Case) -> str:
         final, then = invoked.pop(which, (False, set()))
         if op["type"] == "fail" and f == "create":
             failed.add(op["value"])
+            showing += [op] if op["value"] in returned_ever else []
         if op["type"] != "ok":
             continue
         if f == "create":
@@ -42,17 +44,16 @@ def durability(case: Case) -> str:
             continue
         if f == "read":
             key, result = op["value"]
-            broken |= result is not None and result != key
+            showing += [op] if result is not None and result != key else []
             returned = set() if result is None else {result}
         else:
             returned = {n for first, last in value or () for n in range(first, last + 1)}
         untried |= bool(returned - tried)
+        showing += [op] if returned & failed or (returned - tried and not case.lines_missing) else []
         returned_ever |= returned
         committed |= returned & tried
         if f == "read-all" and final:
             read_at_the_end.add(op["server"])
-            broken |= bool(then - returned)
-    if broken or returned_ever & failed or (untried and not case.lines_missing):
-        return INVALID
+            showing += [op] if then - returned else []
     everybody = set(case.ensemble.voters) <= read_at_the_end
-    return VALID if acknowledged and everybody and not untried else UNKNOWN
+    return case.of_proofs([[op] for op in showing], unknown=untried or not (acknowledged and everybody))
