@@ -5,13 +5,19 @@ machine or the moment goes into it: names are sorted, dates are 1980, permission
 versions differ), and only `.py` files are taken.
 
     data = build("node")      ->  the bytes of `python3 onethrone-node.pyz serve ...`
+
+Python keeps no bytecode of an archive's modules, so a host compiles them at each start.  A `compiled` archive spares it
+that, if its Python is of our version; any other Python uses the sources.  Such an archive differs between machines, but
+its file `digest` does not: that is a hash of the sources.
 """
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import importlib.util
 import io
+import marshal
 import zipfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -23,7 +29,7 @@ _EPOCH = (1980, 1, 1, 0, 0, 0)
 _MAIN = "import sys\n\nfrom {package}.__main__ import main\n\nsys.exit(main())\n"
 
 
-def build(package: str) -> bytes:
+def build(package: str, *, compiled: bool = False) -> bytes:
     """An archive that runs `main()` of `<package>.__main__`, with all modules of that package.
 
     `package` is dotted ("nemesis.injector"): the packages above it contribute their `__init__` alone.
@@ -38,7 +44,17 @@ def build(package: str) -> bytes:
         init = top / above / "__init__.py"
         if above.name and init.exists():
             names[init.relative_to(top).as_posix()] = init.read_bytes()
-    return pack({**names, "__main__.py": _MAIN.format(package=package).encode()})
+    digest = hashlib.blake2b(b"".join(names[name] for name in sorted(names)), digest_size=8).hexdigest()
+    if compiled:
+        names |= {f"{name}c": _bytecode(name, source) for name, source in names.items()}
+    return pack({**names, "digest": digest.encode(), "__main__.py": _MAIN.format(package=package).encode()})
+
+
+@functools.cache
+def _bytecode(name: str, source: bytes) -> bytes:
+    """A `.pyc` file that Python does not compare with its source (PEP 552)."""
+    code = compile(source, name, "exec", dont_inherit=True, optimize=0)
+    return importlib.util.MAGIC_NUMBER + b"\1\0\0\0" + importlib.util.source_hash(source) + marshal.dumps(code)
 
 
 def pack(names: Mapping[str, bytes]) -> bytes:

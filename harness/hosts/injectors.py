@@ -87,13 +87,13 @@ class Injectors(Mapping[str, Injector]):
 
     def start(self, deadline_s: float = 60.0) -> None:
         """Start the injectors on all hosts.  Raises the first HostError."""
-        archive = build("nemesis.injector")
+        archive = build("nemesis.injector", compiled=True)
         self._heart.start()  # now: the first host that is ready may be so long before the last one
         signals.on_all(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
 
     def start_again(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:
         """Start the injector of a host that has booted anew; see `Injector.start_again`.  Raises HostError."""
-        self._injectors[host].start_again(build("nemesis.injector"), streams)
+        self._injectors[host].start_again(build("nemesis.injector", compiled=True), streams)
 
     def shutdown(self, deadline_s: float = 30.0) -> dict[str, Answer]:
         """Undo everything on all hosts, stop the servers and the residents.  Never raises: the answers say.

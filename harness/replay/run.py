@@ -8,7 +8,6 @@ run's folder.
 
 from __future__ import annotations
 
-import hashlib
 import json
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,7 +19,6 @@ from checker.routing import Routing
 from checker.vacuity import knowledge_ends
 from checker.verdict import Verdict, check, conclude
 from harness import UsageError
-from harness.hosts import archive
 from harness.replay.server import JOURNAL, Difference, Records, Replayed, replay_host
 from harness.results import files
 from nemesis.wording import listed
@@ -144,8 +142,7 @@ def replay_run(run: Path, only: str | None = None, bug: str | None = None) -> Re
             records.append(Records("history.jsonl", states.get(host, []), holes=not complete))
         servers.append(replay_host(run, host, records, bug))
     replay = Replay(run, servers, [host for host in silent if host not in without], notes, without)
-    ours = {hashlib.blake2b(archive.build("node"), digest_size=8).hexdigest(), agent.code_version()}
-    if others := set().union(*(server.codes for server in servers)) - ours - {""}:
+    if others := set().union(*(server.codes for server in servers)) - {agent.code_version(), ""}:
         replay.notes.append(
             f"another version of the server ran: {', '.join(sorted(others))}; this is {agent.code_version()}"
         )

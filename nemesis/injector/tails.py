@@ -51,6 +51,8 @@ class Tail:
 
     def _read(self) -> Optional[Dict[str, Any]]:
         try:
+            if self.offset and os.stat(self.path).st_size == self.offset:
+                return None  # as at most looks, which must cost a slow host little
             with open(self.path, "rb") as file:
                 size = os.fstat(file.fileno()).st_size
                 if size < self.offset:

@@ -352,13 +352,14 @@ class Agent:
 
 
 def code_version() -> str:
-    """A digest of this program: of its archive, or of its source files."""
+    """A digest of this program's source files.  An archive brings it along."""
+    loader = vars(node)["__loader__"]
+    if hasattr(loader, "archive"):
+        return str(loader.get_data("digest").decode())
     digest = hashlib.blake2b(digest_size=8)
-    archive = getattr(getattr(node, "__loader__", None), "archive", None)
     folder = os.path.dirname(os.path.abspath(node.__file__))
     sources = [os.path.join(at, name) for at, _, names in os.walk(folder) for name in names if name.endswith(".py")]
-    files: List[str] = sorted(sources) if archive is None else [archive]
-    for path in files:
+    for path in sorted(sources):
         with open(path, "rb") as file:
             digest.update(file.read())
     return digest.hexdigest()
