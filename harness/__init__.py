@@ -20,6 +20,17 @@ LINE_MAX, HEAD = 1000, 400
 """Maximum number of characters in a line of an error, and how many are left at either end of a longer one."""
 
 
+def unexpected(error: BaseException) -> str:
+    """Words for an error that nobody foresaw.  One that has none of its own says where it was raised."""
+    if str(error):
+        return f"{type(error).__name__}: {error}"
+    what = "a deadline passed" if isinstance(error, TimeoutError) else "it gives no reason"
+    at = error.__traceback__
+    while at is not None and at.tb_next is not None:
+        at = at.tb_next
+    return f"{type(error).__name__}: {what}" + (f" (in {at.tb_frame.f_code.co_qualname})" if at else "")
+
+
 class UsageError(Exception):
     """Bad input: a file, a field, an option, or a machine that lacks something.  The command exits with 254.
 

@@ -33,6 +33,7 @@ import msgspec
 from checker.history import HistoryError, Op, read
 from checker.verdict import Verdict, check
 from checker.vocabulary import RunOp, ValueProblem
+from harness import unexpected
 from harness.campaign import coverage, signature
 from harness.campaign import outcome as outcomes
 from harness.campaign.journal import Job
@@ -189,9 +190,7 @@ def _seed(
         raise  # no room: the batch ends here, and goes on when there is some
     except Exception as error:  # noqa: BLE001 - a defect of ours must name its seed, and lose no other
         traceback.print_exc()
-        found = CountedOutcome(
-            unknown=1, harness=[Trouble(f"the simulator failed: {type(error).__name__}: {error}", seed)]
-        )
+        found = CountedOutcome(unknown=1, harness=[Trouble(f"the simulator failed: {unexpected(error)}", seed)])
     return found
 
 

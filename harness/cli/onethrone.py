@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO, cast
 
 import click
 
-from harness import HarnessError, UsageError
+from harness import HarnessError, UsageError, unexpected
 from harness.results import exits
 from harness.results.exits import HARNESS_FAILED, VALID, WRONG_INPUT
 from harness.watch.terminal import EscapingStream, OutputLost
@@ -230,7 +230,7 @@ def _explained(error: BaseException) -> tuple[int, str]:
     if isinstance(error, KeyboardInterrupt | click.Abort):
         return HARNESS_FAILED, "interrupted"
     where = "".join(traceback.format_exception(error)) if os.environ.get("ONETHRONE_DEBUG") else _HOW_TO_SEE_WHERE
-    return HARNESS_FAILED, f"the harness failed: {type(error).__name__}: {error}\n{where}"
+    return HARNESS_FAILED, f"the harness failed: {unexpected(error)}\n{where}"
 
 
 _HOW_TO_SEE_WHERE = "onethrone: ONETHRONE_DEBUG=1 shows where"

@@ -136,6 +136,9 @@ def _look(remote: Remote, report: HostReport, directory: str) -> None:
     def found(level: str, what: str, remedy: str = "") -> None:
         report.findings.append(Finding(level, what, remedy))
 
+    remote.measure()
+    if remote.slowness > 1:
+        found("fine", f"it is slow, so its deadlines are {remote.slowness:g} times as long")
     sudo = root.privilege_of(remote)
     found("fine", "sudo without a password" if sudo else "root")
 
@@ -149,7 +152,7 @@ def _look(remote: Remote, report: HostReport, directory: str) -> None:
         return
     found("fine", "Python " + ".".join(map(str, numbers)))
 
-    probing = f"{sudo}timeout -k 2 {_PROBE_DEADLINE_S:g} python3 - {directory}"  # as rule 4 of `root` says
+    probing = sudo + remote.limited(_PROBE_DEADLINE_S, "python3", "-", directory)  # as rule 4 of `root` says
     answer = remote.run(probing, input=_PROBE.read_bytes(), deadline_s=_PROBE_DEADLINE_S + 3, idempotent=True)
     _read_probe(json.loads(answer.stdout), report, directory, found)
     if report.usable:
@@ -196,13 +199,14 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, found
 
 def _look_at_clock(remote: Remote, report: HostReport, found: _Found) -> None:
     """The host's wall clock against ours; it was read at some time between sending and receiving (Cristian)."""
-    process = remote.spawn(["python3", "-u", "-c", _CLOCK_SERVER])
+    deadline_s = 15.0 * remote.slowness
+    process = remote.spawn(["python3", "-u", "-c", _CLOCK_SERVER], deadline_s=deadline_s)
     try:
         best_ns: int | None = None
         for _ in range(_CLOCK_EXCHANGES):
             sent_ns, began_ns = time.time_ns(), time.monotonic_ns()
             process.send_line(b"")
-            line = process.read_line(15.0)
+            line = process.read_line(deadline_s)
             took_ns = time.monotonic_ns() - began_ns
             if line is None:
                 raise HostError(remote.name, "the clock's reader ended", output=process.stderr)

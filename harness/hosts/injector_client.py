@@ -32,7 +32,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from harness import DeadlinePassed, HostError
+from harness import DeadlinePassed, HostError, unexpected
 from harness.hosts.boots import Boots
 from harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
 from harness.hosts.ssh.process import RemoteProcess
@@ -119,6 +119,7 @@ class Injector:
         the host is lost.
         """
         self.host = remote.name
+        self.slowness = remote.slowness
         self.clock = HostClock()
         self.wall_clock = WallClock()
         self.appeared = (0, 0)
@@ -163,7 +164,7 @@ class Injector:
         """Put the program on the host, start its resident, and attach to it.  Raises HostError."""
         self._serve(archive, deadline_s)
         began = time.monotonic()
-        self._attach(deadline_s)
+        self._attach(deadline_s * self.slowness)
         self._attach_s = max(self._attach_s, 3 * (time.monotonic() - began))
         self._reader = threading.Thread(target=self._read, name=f"injector-{self.host}", daemon=True)
         self._reader.start()
@@ -173,7 +174,7 @@ class Injector:
     def _serve(self, archive: bytes, deadline_s: float) -> None:
         self._remote.put(archive, self._archive, 0o644, deadline_s=deadline_s)
         serve = f"{self._command} serve --dir {shlex.quote(self._directory)} --lease {self._lease_s:g}"
-        self._remote.run(serve, deadline_s=deadline_s)
+        self._remote.run(f"{serve} --slowness {self.slowness:g}", deadline_s=deadline_s, idempotent=True)
 
     def start_again(self, archive: bytes, streams: Mapping[str, tuple[int, int]], deadline_s: float = 60.0) -> None:
         """The host has booted anew while it was `away`: start a resident there, and go on with that one.
@@ -191,6 +192,7 @@ class Injector:
             process.close()
         self._serve(archive, deadline_s)
         self.away = False  # so the thread that reads makes the channel
+        deadline_s *= self.slowness
         until = time.monotonic() + deadline_s
         while not self.request("ping", 2.0).ok:
             if self.lost or time.monotonic() > until:
@@ -215,10 +217,10 @@ class Injector:
     # ---- requests --------------------------------------------------------------------------------------------------
 
     def request(self, do: str, deadline_s: float = 10.0, **fields: Any) -> Answer:
-        """Ask, and wait for the answer at most `deadline_s`."""
+        """Ask, and wait for the answer at most `deadline_s` times the host's slowness."""
         pending = self.prepare({"do": do, **fields})
         self.send(pending)
-        return self.wait(pending, time.monotonic() + deadline_s)
+        return self.wait(pending, time.monotonic() + deadline_s * self.slowness)
 
     def prepare(self, order: Mapping[str, Any], at_ns: int | None = None) -> _Pending:
         """The request's line, not yet sent.  `at_ns`: not before this instant of our clock."""
@@ -337,7 +339,7 @@ class Injector:
             self._read_on()
         except Exception as error:
             LOG.exception("%s: what it says cannot be heard", self.host)
-            self.give_up(f"the controller could not go on hearing it: {type(error).__name__}: {error}")
+            self.give_up(f"the controller could not go on hearing it: {unexpected(error)}")
 
     def _read_on(self) -> None:
         silent_ns = int(max(4 * HEARTBEAT_S, min(10.0, self._lease_s / 3)) * 1e9)

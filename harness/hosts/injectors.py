@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping
 from types import TracebackType
 from typing import Any
 
+from harness import unexpected
 from harness.hosts.archive import build
 from harness.hosts.injector_client import HEARTBEAT_S, Answer, Injector, OnEvent, OnLines
 from harness.hosts.ssh.remote import Remote
@@ -110,8 +111,8 @@ class Injectors(Mapping[str, Injector]):
         return answers
 
     def send_all(self, orders: Mapping[str, Mapping[str, Any]], deadline_s: float) -> dict[str, Answer]:
-        """Each host its order; all begin at one instant.  By host the answer, within `deadline_s`."""
-        until = time.monotonic() + deadline_s
+        """Orders that all begin at one instant.  By host the answer, within `deadline_s` times its slowness."""
+        began = time.monotonic()
         injectors = [self._injectors[host] for host in orders]
         at_ns = None
         if len(injectors) > 1:
@@ -120,7 +121,7 @@ class Injectors(Mapping[str, Injector]):
         sent = [(injector, injector.prepare(orders[injector.host], at_ns)) for injector in injectors]
         for injector, pending in sent:
             injector.send(pending)
-        return {injector.host: injector.wait(pending, until) for injector, pending in sent}
+        return {one.host: one.wait(pending, began + deadline_s * one.slowness) for one, pending in sent}
 
     def send_armed(
         self, orders: Mapping[str, Mapping[str, Any]], deadline_s: float, over: threading.Event
@@ -142,7 +143,7 @@ class Injectors(Mapping[str, Injector]):
             news.clear()
         waiting = {host: {"do": "disarm", "fault": orders[host]["fault"]} for host in sent if not sent[host].answer}
         self.send_all(waiting, DISARM_S)
-        until = time.monotonic() + DISARM_S
+        until = time.monotonic() + DISARM_S * max(injector.slowness for injector in self.values())
         return {host: self._injectors[host].wait(pending, until) for host, pending in sent.items()}
 
     def request_all(self, do: str, deadline_s: float = 10.0, **fields: Any) -> dict[str, Answer]:
@@ -156,4 +157,4 @@ class Injectors(Mapping[str, Injector]):
                     injector.ping()
                 except Exception as error:  # the others' leases hang on this thread
                     LOG.exception("%s: no heartbeat", injector.host)
-                    injector.give_up(f"no heartbeat could be sent to it: {type(error).__name__}: {error}")
+                    injector.give_up(f"no heartbeat could be sent to it: {unexpected(error)}")

@@ -20,14 +20,16 @@ def clean(remote: Remote, directory: str, *, force: bool = False) -> Mapping[str
 
     Returns, by name, those that are `gone`, `live`, perhaps `needed`, or `stuck`, and why.  Raises HostError.
     """
+    remote.measure()
     own = f"clean-{secrets.token_hex(4)}"
     folder = SharedFolder(remote, privilege_of(remote), f"{directory}/{own}", deadline_s=DEADLINE_S)
     try:
         folder.make()
-        remote.put(archive.build("nemesis.injector"), f"{folder.path}/{ARCHIVE}")
+        remote.put(archive.build("nemesis.injector", compiled=True), f"{folder.path}/{ARCHIVE}")
         # Not in a folder like those of runs, or it would remove itself.
         folder.run('rmdir "$1/injector"')
-        said = folder.run(f'python3 "$1/{ARCHIVE}" clean --dir "$(dirname -- "$1")"{" --force" if force else ""}')
+        options = f"--slowness {remote.slowness:g}{' --force' if force else ''}"
+        said = folder.run(f'python3 "$1/{ARCHIVE}" clean --dir "$(dirname -- "$1")" {options}')
         found: dict[str, dict[str, str]] = json.loads(said.splitlines()[-1])
     except (ValueError, LookupError, TypeError) as error:
         raise HostError(remote.name, f"what it answered cannot be read: {error}") from None

@@ -249,11 +249,13 @@ class _Trial:
         }
         rounds = -(-len(remotes) * len(ports) // reach_on_host.AT_ONCE)
         self._reach_s = rounds * reach_on_host.TRIES * (2 * reach_on_host.TRY_S + reach_on_host.PAUSE_S) + SPARE_S
+        self._slowness = max((remote.slowness for remote in remotes.values()), default=1.0)
+        """That of the slowest host, for which all others wait."""
         ranks = max(map(len, options.values()), default=0)
         with contextlib.ExitStack() as stack:
             life_s = LISTEN_S + ranks * self._reach_s + SPARE_S
             self._programs = {
-                name: stack.enter_context(contextlib.closing(_Program(remote, privilege[name], life_s)))
+                name: stack.enter_context(contextlib.closing(_Program(remote, privilege[name], life_s, self._slowness)))
                 for name, remote in remotes.items()
                 if ports
             }
@@ -320,7 +322,7 @@ class _Trial:
 
         def ask(name: str) -> None:
             try:
-                answers[name] = self._programs[name].ask(questions[name], deadline_s)
+                answers[name] = self._programs[name].ask(questions[name], deadline_s * self._slowness)
             except UNREACHABLE as error:
                 self.anyway.append(_not_tried(name, error))
 
@@ -386,16 +388,17 @@ def _words(ports: Sequence[ServerPort]) -> str:
 class _Program:
     """`reach_on_host` on one host."""
 
-    def __init__(self, remote: Remote, privilege: str, life_s: float) -> None:
+    def __init__(self, remote: Remote, privilege: str, life_s: float, slowness: float) -> None:
         self._remote = remote
         source = Path(reach_on_host.__file__).read_text(encoding="utf-8")
-        self._command = privilege + shlex.join(["python3", "-u", "-c", source, str(round(life_s))])
+        words = ["env", f"ONETHRONE_SLOWNESS={slowness:g}", "python3", "-u", "-c", source, f"{life_s * slowness:.0f}"]
+        self._command = privilege + shlex.join(words)
         self._process: RemoteProcess | None = None
 
     def ask(self, question: dict[str, Any], deadline_s: float) -> dict[str, Any]:
         """What it answers.  Raises HostError."""
         if self._process is None:
-            self._process = self._remote.spawn(self._command)
+            self._process = self._remote.spawn(self._command, deadline_s=deadline_s / 2)
         self._process.send_line(json.dumps(question).encode())
         line = self._process.read_line(deadline_s)
         if line is None:

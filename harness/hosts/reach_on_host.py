@@ -142,4 +142,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    TRY_S *= float(os.environ.get("ONETHRONE_SLOWNESS", "1"))
     main()

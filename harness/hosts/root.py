@@ -103,8 +103,7 @@ class SharedFolder:
 
     def _as_root(self, script: str, *arguments: str, given: bytes | None = None) -> Completed:
         """It may be run twice."""
-        words = ["timeout", "-k", "2", f"{self._deadline_s:.3f}", "sh", "-c", script, "sh", *arguments]
-        command = f"{self._privilege}{shlex.join(words)}"
+        command = self._privilege + self._remote.limited(self._deadline_s, "sh", "-c", script, "sh", *arguments)
         return self._remote.run(command, deadline_s=self._deadline_s + 3, input=given, idempotent=True)
 
     def _uid(self) -> str:

@@ -53,9 +53,9 @@ def find(remotes: Mapping[str, Remote], privilege: Mapping[str, str], attach: At
 def _find(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer | str:
     """The server, or why there is none."""
     wanted = {key: value.replace("{host}", remote.name) for key, value in msgspec.structs.asdict(attach).items()}
-    words = ["timeout", "-k", "2", f"{DEADLINE_S:g}", "python3", "-", json.dumps(wanted)]
+    finding = remote.limited(DEADLINE_S, "python3", "-", json.dumps(wanted))
     source = Path(running_on_host.__file__).read_bytes()
-    done = remote.run(privilege + shlex.join(words), input=source, deadline_s=DEADLINE_S + 3, idempotent=True)
+    done = remote.run(privilege + finding, input=source, deadline_s=DEADLINE_S + 3, idempotent=True)
     try:
         found: dict[str, Any] = json.loads(done.stdout)
     except ValueError:
@@ -66,13 +66,13 @@ def _find(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer |
 
     def output(command: list[str], most: int) -> bytes:
         """The last bytes of what a command prints, as root."""
-        script = f"{shlex.join(['timeout', '-k', '2', '20', *command])} 2>/dev/null | tail -c {most}"
+        script = f"{remote.limited(20, *command)} 2>/dev/null | tail -c {most}"
         return remote.run(f"{privilege}sh -c {shlex.quote(script)}", deadline_s=DEADLINE_S, idempotent=True).stdout
 
     def read(path: str) -> bytes:
         place = f"/proc/{pid}/root{path}" if path.startswith("/") else f"/proc/{pid}/cwd/{path}"
         done = remote.run(
-            privilege + shlex.join(["timeout", "10", "head", "-c", str(FILE_MAX), place]), check=False, idempotent=True
+            privilege + remote.limited(10, "head", "-c", str(FILE_MAX), place), check=False, idempotent=True
         )
         if done.status:
             raise HostError(remote.name, f"{path}, which {found['what']} uses, cannot be read")

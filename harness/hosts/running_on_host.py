@@ -18,7 +18,7 @@ import sys
 import time
 from typing import Any
 
-DEADLINE_S = 10
+DEADLINE_S = 10.0
 STEADY_S = 1.0
 """Seconds in which a server may not be replaced by another process."""
 PATH = os.environ.get("PATH", "") + ":/usr/local/bin:/usr/sbin:/sbin"
@@ -217,4 +217,5 @@ def main(request: str) -> None:
 
 
 if __name__ == "__main__":
+    DEADLINE_S *= float(os.environ.get("ONETHRONE_SLOWNESS", "1"))
     main(sys.argv[1])

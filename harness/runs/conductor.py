@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
+from harness import unexpected
 from harness.hosts.injector_client import Answer
 from harness.results.recorder import Recorder
 from harness.runs import signals
@@ -35,7 +36,7 @@ STEP_DEADLINE_S = 20.0
 """For a step on all of its hosts; a graceful stop that takes longer becomes a kill on the host before that."""
 
 SendAll = Callable[[Mapping[str, Order], float], Mapping[str, Answer]]
-"""Sends each host its order, all at once, and returns within the deadline (s) what each answered."""
+"""Sends each host its order, all at once, and returns what each answered within the deadline (s) for its speed."""
 SendArmed = Callable[[Mapping[str, Order], When, threading.Event], Mapping[str, Answer]]
 """Sends each host an order that waits for an event, and returns when one has done it, or the run is over."""
 Step = Dispatch | Arm | Retry | StopAfter
@@ -197,7 +198,7 @@ class ConductorOnHosts:
             self._failed(what, error)
 
     def _failed(self, what: str, error: Exception) -> None:
-        self.errors.append(f"{what}: {type(error).__name__}: {error}")
+        self.errors.append(f"{what}: {unexpected(error)}")
 
 
 def _words(note: Note) -> str:

@@ -29,7 +29,7 @@ from typing import Any
 from checker.conversion import typed
 from checker.history.op import NO_OP, Op, decode, encode
 from checker.vocabulary import RunOp, ValueProblem
-from harness import HarnessError, HostError
+from harness import HarnessError, HostError, unexpected
 from harness.hosts import boots, data_folder
 from harness.hosts.cluster import Cluster
 from harness.hosts.host_clock import TimeUnknown
@@ -281,7 +281,7 @@ class Fleet:
             later_ns = self._injectors[host].boots.shift_ns
         except Exception as error:  # noqa: BLE001 - somebody else's reader: whatever it raises, it did not understand
             system = self._run.ensemble[host].system or self._run.system
-            return f"the reader of {system}'s lines failed: {type(error).__name__}: {error}"
+            return f"the reader of {system}'s lines failed: {unexpected(error)}"
         reports = (
             one if isinstance(one, str) else self._report(host, *one[:2], one[2].later(later_ns)) for one in said
         )
@@ -416,7 +416,7 @@ class Fleet:
             reader = self._life.changed if running and isinstance(self._life, WatchedDisk) else self._life.stored
             found = list(reader(host, files))
         except Exception as error:  # noqa: BLE001 - somebody else's reader, as of lines
-            self._harm(host, f"the reader of {self._run.system}'s disks failed: {type(error).__name__}: {error}")
+            self._harm(host, f"the reader of {self._run.system}'s disks failed: {unexpected(error)}")
             return
         for stored in found:
             if stored.group is not None and stored.group not in (self._run.groups or {}):
@@ -468,17 +468,17 @@ class Fleet:
         except HarnessError:
             raise
         except Exception as error:  # noqa: BLE001 - somebody else's reader, of files that may hold anything
-            self._observer.say(f"the servers' data cannot be looked at: {type(error).__name__}: {error}")
+            self._observer.say(f"the servers' data cannot be looked at: {unexpected(error)}")
 
     def collect(self, folders: Mapping[str, Path], deadline_s: float) -> list[str]:
         """Fetch every host's logs and journal into its folder; what could not be fetched, and why."""
-        until = time.monotonic() + deadline_s
+        began = time.monotonic()
         problems: list[str] = []
 
         def fetch(name: str) -> None:
             self._folders[name].give()
             for log in self._life.logs(name):
-                left_s = max(1.0, until - time.monotonic())
+                left_s = max(1.0, deadline_s - (time.monotonic() - began) / self._injectors[name].slowness)
                 try:
                     self._hosts.remotes[name].get(f"{self._directory}/{log}", folders[name] / log, deadline_s=left_s)
                 except UNREACHABLE as error:
@@ -488,7 +488,7 @@ class Fleet:
         return problems + [f"no log of {name} could be fetched: {why}" for name, why in nothing.items()]
 
 
-_HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector"'
+_HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector" --slowness "$ONETHRONE_SLOWNESS"'
 
 _HARM = {
     "lost": "it is lost: {reason}",

@@ -43,7 +43,7 @@ from checker.counted import counted
 from checker.promises.base import Valid
 from checker.verdict import Verdict, check
 from checker.vocabulary import RunOp
-from harness import HarnessError, HostError, UsageError
+from harness import HarnessError, HostError, UsageError, unexpected
 from harness.hosts import reach
 from harness.hosts.cluster import Cluster, cluster
 from harness.plan.file import save
@@ -187,7 +187,7 @@ def _in_words(error: BaseException, folder: RunFolder) -> str:
         return f"{error.filename or folder.path}: cannot be used: {error.strerror or error}"
     if isinstance(error, KeyboardInterrupt):
         return str(error) or "interrupted"
-    return str(error) if isinstance(error, HarnessError | UsageError) else f"{type(error).__name__}: {error}"
+    return str(error) if isinstance(error, HarnessError | UsageError) else unexpected(error)
 
 
 def _unusable(folder: RunFolder, error: OSError) -> HarnessError:

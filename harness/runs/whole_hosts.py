@@ -157,7 +157,7 @@ class WholeHosts:
 
     def _answers(self, injector: Injector) -> None:
         """Raises DeadlinePassed when the host does not answer in time, HostError when it is lost."""
-        until = time.monotonic() + BACK_S
+        until = time.monotonic() + BACK_S * injector.slowness
         while True:
             answer = injector.request("ping", 2.0)
             if answer.ok:

@@ -32,7 +32,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 from checker.history import OpType, Writer
-from harness import HarnessError, UsageError
+from harness import HarnessError, UsageError, unexpected
 from harness.workloads.base import ClientError, Clients, Failed, RegisterClient, SocketLike
 
 LOG = logging.getLogger("onethrone.workload")
@@ -186,7 +186,7 @@ class _RegisterWorker:
             self._work()
         except Exception as error:  # a client that ends without a word would leave a run that looks calm
             LOG.exception("%s has ended", self.thread.name)
-            self._workload.errors.append(f"{self.thread.name}: {type(error).__name__}: {error}")
+            self._workload.errors.append(f"{self.thread.name}: {unexpected(error)}")
         finally:
             if self._client is not None:
                 self._client.abort()

@@ -21,6 +21,7 @@ from typing import Callable, Dict, List, Optional
 from nemesis.injector import abilities, leftovers, net, relay
 from nemesis.injector.errors import Refused
 from nemesis.injector.guardian import Guard, heal_folder
+from nemesis.injector.pace import PACE
 from nemesis.injector.resident import Resident
 
 WRONG_USAGE = 254
@@ -32,10 +33,13 @@ def main(arguments: Optional[List[str]] = None) -> int:
     parser.add_argument("command", choices=("serve", "attach", "abilities", "heal", "clean"))
     parser.add_argument("--dir", required=True, help="the injector's own folder on this host")
     parser.add_argument("--lease", type=float, default=30.0, help="seconds without a word until every fault is undone")
+    parser.add_argument("--slowness", type=float, default=1.0, help="how many times as long each step may take")
     parser.add_argument("--force", action="store_true", help="clean: end the runs that are at work, too")
     options = parser.parse_args(arguments)
-    if not 0.2 <= options.lease <= 86400:
-        return _fail("--lease: %g is not from 0.2 to 86400 seconds" % options.lease, WRONG_USAGE)
+    for name, low, high, unit in (("lease", 0.2, 86400, " seconds"), ("slowness", 1, 100, "")):
+        if not low <= vars(options)[name] <= high:
+            return _fail("--%s: %g is not from %g to %g%s" % (name, vars(options)[name], low, high, unit), WRONG_USAGE)
+    PACE.slowness, PACE.lease_s = options.slowness, options.lease
     folder = os.path.abspath(options.dir)
     try:
         os.makedirs(folder, mode=0o700, exist_ok=True)
@@ -72,7 +76,7 @@ def serve(folder: str, lease_s: float) -> int:
         os._exit(0)
     os.close(writing)
     os.wait()
-    said, until = b"", time.monotonic() + 20
+    said, until = b"", time.monotonic() + PACE.stretched(20)
     while not said.endswith(b"\n") and select.select([reading], [], [], max(0.0, until - time.monotonic()))[0]:
         chunk = os.read(reading, 4096)
         if not chunk:

@@ -22,7 +22,7 @@ import subprocess
 import sys
 from typing import Any, Dict, Generator, List, Optional
 
-DEADLINE_S = 10
+DEADLINE_S = 10.0
 """Maximum seconds that one command may take."""
 TABLE = "onethrone_probe"
 TOOLS = ("nft", "tc", "ip", "timeout", "sha256sum", "faketime", "java")
@@ -261,4 +261,5 @@ def _reason(done: subprocess.CompletedProcess[str]) -> str:
 
 
 if __name__ == "__main__":
+    DEADLINE_S *= float(os.environ.get("ONETHRONE_SLOWNESS", "1"))
     print(json.dumps(facts(sys.argv[1])))

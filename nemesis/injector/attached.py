@@ -31,6 +31,7 @@ from typing import Any, Callable, Dict, Generator, List, Tuple
 
 from nemesis.injector import linux
 from nemesis.injector.errors import Refused
+from nemesis.injector.pace import PACE
 from nemesis.injector.processes import DEFAULT_STOP_S, Op, ServerProcess
 from nemesis.injector.triggers import Later
 
@@ -89,8 +90,8 @@ class AttachedServer(ServerProcess):
         what, command = self.definition["what"], self.definition["start"]
         if not command:
             raise Refused("%s has ended, and nobody said how it is started again" % what)
-        until = time.monotonic() + UP_S
-        code, said = yield from _output(command, UP_S)
+        until = time.monotonic() + PACE.stretched(UP_S)
+        code, said = yield from _output(command, PACE.stretched(UP_S))
         while not (yield from self._find()):
             if self.down:  # another fault has it down since, and may have cancelled its start
                 return {"pid": None, "held_down_by": sorted(self.down)}
@@ -113,13 +114,13 @@ class AttachedServer(ServerProcess):
                 yield from self._stop(who)
             escalated = how == "stop" and linux.alive(who)
             self._signal(who, signal.SIGKILL)
-            until = time.monotonic() + COMMAND_S
+            until = time.monotonic() + PACE.stretched(COMMAND_S)
             while self._lives():
                 if time.monotonic() > until:
-                    raise Refused("process %d is still there %g s after SIGKILL" % (who.pid, COMMAND_S))
+                    raise Refused("process %d is still there %g s after SIGKILL" % (who.pid, PACE.stretched(COMMAND_S)))
                 yield 0.001
         if hold:
-            code, said = yield from _output(hold, COMMAND_S)
+            code, said = yield from _output(hold, PACE.stretched(COMMAND_S))
             if code:
                 raise Refused("%s might come back by itself: %s" % (self.definition["what"], said))
         if who is None:
@@ -203,7 +204,7 @@ class AttachedServer(ServerProcess):
         """Whether there is a process of the server."""
         self.reap()
         if self.who is None:
-            _, said = yield from _output(self.definition["find"], COMMAND_S, with_errors=False)
+            _, said = yield from _output(self.definition["find"], PACE.stretched(COMMAND_S), with_errors=False)
             who = linux.identity(int(said)) if said.isdecimal() and int(said) > 1 else None
             if self.who is None and who is not None and linux.program(who.pid) == self.definition["program"]:
                 self.who = who
@@ -240,7 +241,7 @@ def give_back(state: Dict[str, Any]) -> None:
         try:
             subprocess.run(
                 state["start"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                timeout=UP_S, check=False,
+                timeout=PACE.stretched(UP_S), check=False,
             )  # fmt: skip
         except (OSError, subprocess.TimeoutExpired):
             return

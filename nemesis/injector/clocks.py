@@ -43,6 +43,7 @@ from typing import Any, Dict, Generator, List, NamedTuple, Optional
 from nemesis.injector import linux
 from nemesis.injector.abilities import faketime_library
 from nemesis.injector.errors import Refused
+from nemesis.injector.pace import PACE
 
 SECOND = 1_000_000_000
 
@@ -259,7 +260,7 @@ def probe(clock: FakeClock, pid: int, gap_s: float) -> Generator[float, None, Li
     assert process.stdout is not None
     readings: List[Reading] = []
     try:
-        until = time.monotonic() + 5
+        until = time.monotonic() + PACE.stretched(5)
         yield from _line_of(process.stdout.fileno(), until)
         for gap in (0.0, gap_s):
             yield gap

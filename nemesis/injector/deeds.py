@@ -28,6 +28,7 @@ from nemesis.injector.deed import Deed
 from nemesis.injector.disk_deeds import DiskDeed, FillDeed, LieDeed
 from nemesis.injector.errors import Refused
 from nemesis.injector.host import Host
+from nemesis.injector.pace import PACE
 from nemesis.injector.processes import Op, ServerProcess
 
 CLOCK_GAP_S = 0.06
@@ -155,7 +156,7 @@ class ClockDeed(Deed):
 
     def _read_clock(self, server: ServerProcess) -> Op:
         """Evidence of the bend in force, from the server's own clock or a probe's; Refused if it does not show."""
-        clock, until = server.clock, time.monotonic() + CLOCK_SETTLES_S
+        clock, until = server.clock, time.monotonic() + PACE.stretched(CLOCK_SETTLES_S)
         assert clock is not None
         while True:
             who, bend = server.who, clock.bend
@@ -342,7 +343,7 @@ class AskDeed(Deed):
                 process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
             except OSError as error:
                 raise Refused("%s cannot be run: %s" % (command[0], error)) from None
-            until = time.monotonic() + ASKING_S
+            until = time.monotonic() + PACE.stretched(ASKING_S)
             while process.poll() is None and time.monotonic() < until:
                 yield 0.005
             if process.poll() is None:

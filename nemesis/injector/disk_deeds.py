@@ -12,6 +12,7 @@ from nemesis.injector.deed import Deed
 from nemesis.injector.errors import Refused
 from nemesis.injector.host import Host
 from nemesis.injector.mapped import TICK_MS
+from nemesis.injector.pace import PACE
 from nemesis.injector.processes import Op
 
 FILLING_S = 2.0
@@ -26,7 +27,7 @@ class FillDeed(Deed):
         self._faults: Set[str] = set()
 
     def begin(self, request: Dict[str, Any]) -> Op:
-        volume, until = self.host.volume, time.monotonic() + FILLING_S
+        volume, until = self.host.volume, time.monotonic() + PACE.stretched(FILLING_S)
         if volume is None:
             raise Refused("the server's data is on the host's own disk, which is never filled")
         self._faults.add(request["fault"])

@@ -19,6 +19,7 @@ from typing import Any, Dict, List, Optional
 from nemesis.injector import linux, net, queues
 from nemesis.injector.errors import NotInstalled, Refused
 from nemesis.injector.guardian import STATE, heal_folder
+from nemesis.injector.pace import PACE
 
 YOUNG_S = 900.0
 """More than a run needs before its injector, and after it."""
@@ -69,7 +70,7 @@ def _alone(within_s: float) -> bool:
 
 def _remove(folder: str) -> None:
     """A program of an injector that was killed just now may still write its last file there."""
-    until = time.monotonic() + REMOVE_S
+    until = time.monotonic() + PACE.stretched(REMOVE_S)
     while True:
         try:
             return shutil.rmtree(folder)

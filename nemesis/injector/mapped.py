@@ -31,6 +31,7 @@ from typing import Any, Callable, Dict, Generator, List, NamedTuple, Optional, S
 
 from nemesis.injector import device_mapper
 from nemesis.injector.errors import Refused
+from nemesis.injector.pace import PACE
 from nemesis.injector.volume import run, unmount
 
 SIZE_BYTES = 1 << 30
@@ -174,7 +175,7 @@ class MappedDisk:
 def aside(call: Callable[[], T], within_s: float) -> Generator[float, None, T]:
     """Let a thread make a call that may take long, so that the injector answers others in the meantime.
 
-    Raises what the call raises, and Refused when it takes longer than `within_s`.
+    Raises what the call raises, and Refused when it takes longer than `within_s`, which a slow host stretches.
     """
     ended: Future[T] = Future()
 
@@ -185,6 +186,7 @@ def aside(call: Callable[[], T], within_s: float) -> Generator[float, None, T]:
             ended.set_exception(error)
 
     threading.Thread(target=make, daemon=True).start()
+    within_s = PACE.stretched(within_s)
     until = time.monotonic() + within_s
     while not ended.done():
         if time.monotonic() > until:
@@ -209,7 +211,7 @@ def remove(place: Optional[Sequence[str]]) -> None:
 
 
 def _run(*command: str) -> str:
-    return run(*command, deadline_s=COMMAND_S)
+    return run(*command, deadline_s=PACE.stretched(COMMAND_S))
 
 
 def _devices(name: str) -> List[str]:

@@ -34,6 +34,7 @@ from typing import Any, Dict, List, NamedTuple, Optional, Tuple
 
 from nemesis.injector import TABLE, queues
 from nemesis.injector.errors import NotInstalled, Refused
+from nemesis.injector.pace import PACE
 
 Link = Dict[str, Any]
 
@@ -60,7 +61,7 @@ class Nft:
         process = self._running()
         assert process.stdin is not None
         assert process.stdout is not None
-        output = b""
+        output, deadline_s = b"", PACE.blocking(deadline_s)
         until = time.monotonic() + deadline_s
         try:
             process.stdin.write("".join(command + "\n" for command in commands).encode() + b"describe tcp dport\n")
@@ -127,7 +128,9 @@ def delete_tables(within_s: float = 20.0) -> List[str]:
     while True:
         for family in (INET, *DOUBLING):
             with contextlib.suppress(OSError, Refused, subprocess.TimeoutExpired):
-                subprocess.run([nft_path(), "-f", "-"], input=_removal(family).encode(), timeout=5, check=False)
+                subprocess.run(
+                    [nft_path(), "-f", "-"], input=_removal(family).encode(), timeout=PACE.blocking(5), check=False
+                )
         try:
             left = our_tables()
         except NotInstalled:
@@ -150,7 +153,11 @@ def our_tables() -> List[str]:
     made none there either.  Raises Refused."""
     try:
         done = subprocess.run(
-            [nft_path(), "list", "tables"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, timeout=5, check=False
+            [nft_path(), "list", "tables"],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            timeout=PACE.blocking(5),
+            check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Refused("nft failed: %s" % error) from None

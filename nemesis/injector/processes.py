@@ -24,6 +24,7 @@ from typing import Any, Callable, Dict, Generator, List, Optional, Set
 
 from nemesis.injector import clocks, disks, linux
 from nemesis.injector.errors import Refused
+from nemesis.injector.pace import PACE
 
 Op = Generator[float, None, Dict[str, Any]]
 """An operation in progress: yields seconds to wait, returns what was verified."""
@@ -66,7 +67,7 @@ class ServerProcess:
         assert self.who is not None
         who = self.who
         if self.clock is not None:
-            until = time.monotonic() + 5
+            until = time.monotonic() + PACE.stretched(5)
             start = clocks.library_start(who.pid)
             while start is None and linux.alive(who) and time.monotonic() < until:
                 yield 0.002
@@ -95,10 +96,10 @@ class ServerProcess:
             escalated = self._lives()
         if how == "kill" or escalated:
             self._signal(who, signal.SIGKILL)
-        until = time.monotonic() + 10
+        until = time.monotonic() + PACE.stretched(10)
         while self._lives():
             if time.monotonic() > until:
-                raise Refused("process %d is still there 10 s after SIGKILL (in an uninterruptible wait?)" % who.pid)
+                raise Refused("process %d is still there after SIGKILL (in an uninterruptible wait?)" % who.pid)
             yield 0.001
         return {"pid": who.pid, "gone": True, "code": self._last_code, "killed_after_stop": escalated}
 
@@ -118,10 +119,10 @@ class ServerProcess:
         if self.paused:
             return {"pid": who.pid, "held_paused_by": sorted(self.paused)}
         self._signal(who, signal.SIGCONT)
-        until = time.monotonic() + 5
+        until = time.monotonic() + PACE.stretched(5)
         while linux.alive(who) and any("T" in linux.thread_states(pid).values() for pid in self._processes(who)):
             if time.monotonic() > until:
-                raise Refused("process %d is still stopped 5 s after SIGCONT" % who.pid)
+                raise Refused("process %d is still stopped after SIGCONT" % who.pid)
             yield 0.001
         return {"pid": who.pid, "states": sorted(set(linux.thread_states(who.pid).values()))}
 
@@ -212,10 +213,10 @@ class ServerProcess:
     def _stop_threads(self, who: linux.Identity) -> Generator[float, None, None]:
         """Returns when it stands still, or when no fault pauses it any more."""
         self._signal(who, signal.SIGSTOP)
-        until = time.monotonic() + 5
+        until = time.monotonic() + PACE.stretched(5)
         while linux.alive(who) and not all(map(linux.stopped, self._processes(who))) and self.paused:
             if time.monotonic() > until:
-                raise Refused("process %d is not stopped 5 s after SIGSTOP" % who.pid)
+                raise Refused("process %d is not stopped after SIGSTOP" % who.pid)
             yield 0.001
         if not linux.alive(who):
             raise Refused("process %d ended before it could be paused" % who.pid)

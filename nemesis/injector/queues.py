@@ -27,6 +27,7 @@ import time
 from typing import Any, Dict, List, NamedTuple
 
 from nemesis.injector.errors import NotInstalled, Refused
+from nemesis.injector.pace import PACE
 
 ROOT = "7e1e:"
 """The handle of our root queue."""
@@ -257,7 +258,7 @@ def _run(command: List[str], given: str = "") -> str:
             input=given.encode(),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            timeout=DEADLINE_S,
+            timeout=PACE.blocking(DEADLINE_S),
             check=False,
             env=environment,
         )

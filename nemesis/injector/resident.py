@@ -34,6 +34,7 @@ from nemesis.injector.errors import Refused, Unsure
 from nemesis.injector.guardian import Guard
 from nemesis.injector.host import Host
 from nemesis.injector.operations import Operations
+from nemesis.injector.pace import PACE
 from nemesis.injector.stamps import stamp
 from nemesis.injector.starvation import Gauge
 from nemesis.injector.tails import Tail
@@ -47,7 +48,7 @@ STREAMS_PAUSE_BYTES = 1 << 20
 CONNECTION_CUT_BYTES = 16 << 20
 """Close the connection when more than this waits to be sent."""
 TAIL_PERIOD_S = 0.02
-"""Seconds between two looks at the files that are streamed."""
+"""Seconds between two looks at the files that are streamed.  A slow host looks less often."""
 DISK_PERIOD_S = 0.5
 """Seconds between two looks for new folders with files that are watched."""
 STARVATION_PERIOD_S = 0.1
@@ -209,7 +210,7 @@ class Resident:
             except StopIteration as stop:
                 then(stop.value)
             except (Refused, OSError) as error:
-                failed(str(error), isinstance(error, Unsure))
+                failed(str(error) or repr(error), isinstance(error, Unsure))
             except Exception as error:  # noqa: BLE001 - the host must stay healed and answering, whatever is wrong here
                 traceback.print_exc()
                 failed("the injector itself failed: %r" % error, True)
@@ -342,7 +343,7 @@ class Resident:
     def _drain(self, request: Dict[str, Any]) -> Operation:
         """What the streams hold now, and whether the host is starved, has been pushed when this is answered."""
         connection = self.connection
-        until = time.monotonic() + 60
+        until = time.monotonic() + PACE.stretched(60)
         while connection is not None and connection is self.connection and time.monotonic() < until:
             if len(connection.outgoing) <= STREAMS_PAUSE_BYTES and not self._read_tails_once():
                 break
@@ -465,7 +466,7 @@ class Resident:
             time.sleep(0.005)
 
     def _read_tails(self) -> None:
-        self.later(TAIL_PERIOD_S, self._read_tails)
+        self.later(PACE.stretched(TAIL_PERIOD_S), self._read_tails)
         self.host.triggers.look()
         self._read_tails_once()
 
@@ -494,7 +495,5 @@ class Resident:
 
 def log(text: str) -> None:
     """To the injector's own log; never a reason to fail."""
-    try:
+    with contextlib.suppress(OSError):
         print("%s %s" % (time.strftime("%H:%M:%S"), text), file=sys.stderr, flush=True)
-    except OSError:
-        return

@@ -13,8 +13,10 @@ from __future__ import annotations
 
 import os
 import subprocess
+from typing import Optional
 
 from nemesis.injector.errors import Refused
+from nemesis.injector.pace import PACE
 
 SIZE_BYTES = 1 << 30
 """The size of one that is not full: only what is written takes memory."""
@@ -71,7 +73,7 @@ def unmount(path: str) -> None:
             return
 
 
-def run(*command: str, deadline_s: float = DEADLINE_S) -> str:
+def run(*command: str, deadline_s: Optional[float] = None) -> str:
     """The output of a command.  Raises Refused with what it said if it fails."""
     environment = dict(os.environ, PATH=os.environ.get("PATH", "") + ":/usr/sbin:/sbin", LC_ALL="C")
     try:
@@ -79,7 +81,7 @@ def run(*command: str, deadline_s: float = DEADLINE_S) -> str:
             command,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=deadline_s,
+            timeout=deadline_s or PACE.blocking(DEADLINE_S),
             check=False,
             env=environment,
         )

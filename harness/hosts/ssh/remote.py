@@ -25,6 +25,8 @@ The rules, each of which was paid for (paramiko 5.1, OpenSSH 9.2; tests/harness/
     when the connection is lost.
 10. What a login shell prints of itself (an `echo` in .bashrc) is no output of the command: a mark stands between them,
     and `exec` lets nothing come after.  Files go the same way, as such a shell also spoils what an sftp-server says.
+11. The deadlines of logins, commands and files are those of a quick host.  Once a host is measured, they are multiplied
+    by its `slowness`.  Those of `spawn`, `revives` and `forward` are not: leases and clients depend on them.
 """
 
 from __future__ import annotations
@@ -62,6 +64,10 @@ GRACE_S = 5.0
 
 REVIVAL_S = 0.2
 """How long a silent process may take to speak, once its host has answered a new connection."""
+
+QUICK_S = 0.5
+"""A host that starts Python for us within this time is not slow."""
+SLOWNESS_MAX = 8.0
 
 OUTPUT_MAX_BYTES = 64 << 20
 BLOCK_BYTES = 1 << 20
@@ -110,6 +116,8 @@ class Remote:
         self.ssh = ssh
         self.accept_new = accept_new
         self.connect_deadline_s = connect_deadline_s
+        self.slowness = 1.0
+        """How many times as long as a quick host it may take for everything."""
         self._connection: SshConnection | None = None
         self._lock = threading.Lock()
 
@@ -126,7 +134,19 @@ class Remote:
 
     def connect(self) -> None:
         """Connect and log in; nothing happens when that is done already."""
-        self._connected(Deadline(self.connect_deadline_s))
+        self._connected(Deadline(self.connect_deadline_s * self.slowness))
+
+    def measure(self) -> None:
+        """Connect, and find out the host's `slowness`."""
+        self.connect()
+        began = time.monotonic()
+        self.run("python3 -c pass", deadline_s=60, check=False, idempotent=True)
+        self.slowness = round(min(SLOWNESS_MAX, max(1.0, (time.monotonic() - began) / QUICK_S)), 1)
+
+    def limited(self, deadline_s: float, *words: str) -> str:
+        """A command with a deadline of its own, as one under sudo needs it.  It learns of the host's slowness."""
+        timeout = ("timeout", "-k", "2", f"{deadline_s * self.slowness:.3f}")
+        return shlex.join([*timeout, "env", f"ONETHRONE_SLOWNESS={self.slowness:g}", *words])
 
     def reconnect(self) -> None:
         """Give up the connection, with all of its channels, and make a new one."""
@@ -192,16 +212,18 @@ class Remote:
 
         It reads `input`, or nothing.  After `deadline_s` the host ends it; the call returns within GRACE_S more.  With
         `check`, an exit status other than 0 is a HostError.  `idempotent` says that it may run twice: then it is run
-        again, on a new connection, when the connection is lost.
+        again, on a new connection, when the connection is lost, until its deadline has passed.
         """
         text = command if isinstance(command, str) else shlex.join(command)
-        deadline = Deadline(deadline_s + GRACE_S)
+        deadline_s *= self.slowness
+        deadline, was_lost = Deadline(deadline_s + GRACE_S), False
         while True:
             try:
                 completed = self._run_once(text, deadline_s, deadline, input)
                 break
-            except ConnectionLost:
-                if not idempotent or deadline.left_s() < GRACE_S:
+            except (ConnectionLost, DeadlinePassed) as error:  # a host that stands still takes no new connection either
+                was_lost |= isinstance(error, ConnectionLost)
+                if not (idempotent and was_lost) or deadline.left_s() < GRACE_S:
                     raise
                 time.sleep(random.uniform(0.05, 0.2))
         if check and completed.status != 0:
@@ -212,7 +234,7 @@ class Remote:
         return completed
 
     def _run_once(self, text: str, deadline_s: float, deadline: Deadline, given: bytes | None) -> Completed:
-        connection = self._connected(Deadline(min(self.connect_deadline_s, deadline.left_s())))
+        connection = self._connected(Deadline(min(self.connect_deadline_s * self.slowness, deadline.left_s())))
         timed = f"timeout -k 2 {max(0.001, deadline_s):.3f} sh -c {shlex.quote(text)}"
         mark = secrets.token_hex(8)
         started = time.monotonic()
@@ -282,7 +304,7 @@ class Remote:
 
     def count_sessions(self, up_to: int, *, deadline_s: float = 15.0) -> int:
         """How many sessions sshd lets one connection have at once, found by opening them on a connection of its own."""
-        deadline = Deadline(deadline_s)
+        deadline = Deadline(deadline_s * self.slowness)
         connection = self._connect(deadline)
         # Held: paramiko closes a channel that nobody refers to.
         opened: list[Channel] = []
@@ -304,36 +326,40 @@ class Remote:
 
         Readers of `path` see the old file or the new one, whole, even across a crash of the host.
         """
-        deadline = Deadline(deadline_s)
+        deadline = Deadline(deadline_s * self.slowness)
         with _source(source) as file:
             digest = hashlib.file_digest(file, "sha256").hexdigest()
             file.seek(0)
             place, parent = shlex.quote(path), shlex.quote(os.path.dirname(path) or ".")
             known = f"if test -f {place}; then sha256sum < {place} && chmod {mode:o} -- {place}; fi"
-            there = self.run(f"mkdir -p -- {parent} && {known}", deadline_s=deadline.left_s(), idempotent=True)
+            there = self._transfer(f"mkdir -p -- {parent} && {known}", deadline)
             if there.text.split()[:1] == [digest]:
                 return False
             content = file.read()
             words = ["sh", "-c", PUT, "sh", path, f"{path}.{digest[:8]}", f"{mode:o}", str(len(content))]
-            self.run(words, input=content, deadline_s=deadline.left_s(), idempotent=True)
+            self._transfer(shlex.join(words), deadline, content)
         return True
 
     def get(self, path: str, local: Path | str, *, deadline_s: float = 60.0) -> None:
         """Fetch the file at `path`.  `local` appears when it is whole."""
-        deadline = Deadline(deadline_s)
+        deadline = Deadline(deadline_s * self.slowness)
         temporary = Path(f"{local}.{secrets.token_hex(4)}.tmp")
         try:
             with temporary.open("wb") as sink:
                 while True:
                     blocks = f"bs={BLOCK_BYTES} skip={sink.tell() // BLOCK_BYTES} count={PART_BYTES // BLOCK_BYTES}"
                     command = f"dd if={shlex.quote(path)} {blocks} status=none"
-                    data = self.run(command, deadline_s=deadline.left_s(), idempotent=True).stdout
+                    data = self._transfer(command, deadline).stdout
                     sink.write(data)
                     if len(data) < PART_BYTES:
                         break
             temporary.replace(local)
         finally:
             temporary.unlink(missing_ok=True)
+
+    def _transfer(self, command: str, deadline: Deadline, content: bytes | None = None) -> Completed:
+        """One step of a transfer, whose deadline is stretched already."""
+        return self.run(command, input=content, deadline_s=deadline.left_s() / self.slowness, idempotent=True)
 
     # --- connections --------------------------------------------------------------------------------------------------
 

@@ -1,0 +1,21 @@
+"""The injector's deadlines on a slow host.  The controller measures how slow it is (`serve --slowness`)."""
+
+from __future__ import annotations
+
+
+class Pace:
+    """Stretches the time that this host has for a step of ours.  Never for a lease, or for how long a fault lasts."""
+
+    def __init__(self) -> None:
+        self.slowness = 1.0
+        self.lease_s = float("inf")
+
+    def stretched(self, seconds: float) -> float:
+        return seconds * self.slowness
+
+    def blocking(self, seconds: float) -> float:
+        """For a step during which nobody watches the lease: it grows to half a lease at most."""
+        return max(seconds, min(self.stretched(seconds), self.lease_s / 2))
+
+
+PACE = Pace()
