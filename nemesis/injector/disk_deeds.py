@@ -9,7 +9,7 @@ import time
 from typing import Any, Dict, Set
 
 from nemesis.injector.deed import Deed
-from nemesis.injector.errors import Refused
+from nemesis.injector.errors import Refused, Unsure
 from nemesis.injector.host import Host
 from nemesis.injector.mapped import TICK_MS
 from nemesis.injector.pace import PACE
@@ -75,7 +75,7 @@ class DiskDeed(Deed):
             disk.delays[request["fault"]] = delay_ms
         else:
             raise Refused("delay_ms: %r is not a number above 0" % (delay_ms,))
-        verified = disk.put()
+        verified = yield from disk.change(disk.put)
         written = yield from disk.write()
         if disk.failing and not written.error:
             raise Refused("a write to the disk of %s succeeded" % disk.path)
@@ -89,7 +89,7 @@ class DiskDeed(Deed):
             return {}
         disk.delays.pop(fault_id, None)
         disk.failing.discard(fault_id)
-        verified = disk.put()
+        verified = yield from disk.change(disk.put)
         written = yield from disk.write()
         if written.error and not disk.failing:
             raise Refused("a write to the disk of %s still fails: %s" % (disk.path, written.error))
@@ -103,11 +103,10 @@ class DiskDeed(Deed):
         return set() if disk is None else {*disk.delays, *disk.failing}
 
     def heal(self) -> Op:
-        yield from ()
         if self.host.disk is not None and self.faults():
             self.host.disk.delays.clear()
             self.host.disk.failing.clear()
-            self.host.disk.put()
+            yield from self.host.disk.change(self.host.disk.put)
         return {}
 
 
@@ -118,14 +117,16 @@ class LieDeed(Deed):
     """
 
     def begin(self, request: Dict[str, Any]) -> Op:
-        yield from ()
         disk = self.host.disk
         if disk is None:
             raise Refused("the server's data is on the host's own disk, which is never made to lie")
         if disk.lying or disk.delays or disk.failing:
             raise Refused("another fault holds the disk of %s" % disk.path)
         disk.lying = request["fault"]
-        return disk.lie()
+        try:
+            return (yield from disk.change(disk.lie))
+        except (Refused, OSError) as error:  # a plain refusal would let the checkers accuse a server that forgot
+            raise Unsure("%s; it may have dropped writes" % error) from None
 
     def give_back(self, fault_id: str, again: bool) -> Op:
         """The fault holds the server down after this, so `KillDeed` starts it again."""
@@ -135,7 +136,7 @@ class LieDeed(Deed):
         for server in self.host.servers.values():
             server.down.add(fault_id)
             yield from server.kill("kill")
-        return disk.forget()
+        return (yield from disk.change(disk.forget))
 
     def faults(self) -> Set[str]:
         disk = self.host.disk

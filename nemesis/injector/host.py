@@ -11,7 +11,7 @@ from nemesis.injector import net, queues
 from nemesis.injector.attached import AttachedServer
 from nemesis.injector.disks import WatchedDisks
 from nemesis.injector.errors import Refused
-from nemesis.injector.mapped import MappedDisk, remove, repair
+from nemesis.injector.mapped import MappedDisk
 from nemesis.injector.processes import Op, ServerProcess
 from nemesis.injector.triggers import Later, Triggers
 from nemesis.injector.volume import Volume, unmount
@@ -85,8 +85,7 @@ class Host:
         if self.volume is not None:
             unmount(self.volume.path)
         if self.disk is not None:
-            repair(self.disk.place)
-            remove(self.disk.place)
+            self.disk.end()
         self.clock.faults.clear()
         try:
             self.clock.put()

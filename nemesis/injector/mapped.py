@@ -16,6 +16,7 @@ The rules:
 3.  The file system has no journal.  With one, a single failed write would make it read-only until it is mounted again.
 4.  A disk lies by the table `flakey ... drop_writes` in the upper device.  The kernel writes the file system out as it
     loads that table.  So the disk keeps a whole file system, as it was at that instant.
+5.  Whatever waits for the disk does so in a thread, with a deadline (`aside`).  One thread at a time changes the disk.
 """
 
 from __future__ import annotations
@@ -44,6 +45,8 @@ WRITE_S = 10.0
 """Maximum seconds that a write may take beyond its delay."""
 COMMAND_S = 60.0
 """Maximum seconds that one command may take."""
+CHANGE_S = 15.0
+"""Maximum seconds to load a table, with a sync before it or a new mount after it."""
 MOUNT_S = 100.0
 """Maximum seconds to make the disk: a host that is starved needs a minute."""
 
@@ -83,6 +86,22 @@ class MappedDisk:
         """The fault that makes it drop writes, if there is one."""
         self._node = ""
         """The upper device, in /dev."""
+        self._changing = threading.Lock()
+
+    def change(self, how: Callable[[], T], within_s: float = CHANGE_S) -> Generator[float, None, T]:
+        """Call `mount`, `put`, `lie` or `forget` aside, after any such call that is under way."""
+
+        def alone() -> T:
+            with self._changing:
+                return how()
+
+        return aside(alone, within_s)
+
+    def end(self) -> None:
+        """Remove it.  A change that is under way might mount it again, so that comes first, and none comes after."""
+        self._changing.acquire(timeout=PACE.blocking(CHANGE_S))
+        repair(self.place)
+        remove(self.place)
 
     def mount(self) -> None:
         """Raises Refused."""
@@ -137,6 +156,8 @@ class MappedDisk:
 
     def lie(self) -> Dict[str, Any]:
         """Drop every write from now on.  Returns the evidence.  Raises Refused, OSError."""
+        if not self.lying:
+            raise Refused("the lie was undone before it began")
         table = _load(_devices(self.place.name)[0], *_DROPPING, synced=True)
         if self._keeps_a_write():
             raise Refused("the disk of %s kept a write" % self.path)
@@ -147,11 +168,13 @@ class MappedDisk:
 
         Returns the evidence.  Raises Refused, OSError.
         """
+        if not self.lying:  # the lease, or an earlier undo, was first
+            return {}
         with open(self._node, "rb") as device:  # without a user it would be removed
-            run("umount", self.path)
+            _run("umount", self.path)
             os.posix_fadvise(device.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             table = _load(_devices(self.place.name)[0], "linear")
-            run("mount", self._node, self.path)
+            _run("mount", self._node, self.path)
         if not self._keeps_a_write():
             raise Refused("the disk of %s still drops writes" % self.path)
         self.lying = ""
@@ -191,7 +214,7 @@ def aside(call: Callable[[], T], within_s: float) -> Generator[float, None, T]:
     while not ended.done():
         if time.monotonic() > until:
             raise Refused("the disk did not answer within %.0f s" % within_s)
-        yield 0.002
+        yield 0.01
     return ended.result()
 
 

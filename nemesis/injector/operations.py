@@ -48,7 +48,7 @@ from nemesis.injector.deed import Deed
 from nemesis.injector.deeds import DEEDS
 from nemesis.injector.errors import Refused, Unsure
 from nemesis.injector.host import Host
-from nemesis.injector.mapped import MOUNT_S, MappedDisk, aside
+from nemesis.injector.mapped import MOUNT_S, MappedDisk
 from nemesis.injector.processes import Op, ServerProcess, check_definition
 from nemesis.injector.volume import Volume
 
@@ -121,7 +121,7 @@ class Operations:
         if request.get("mapped"):
             self.host.disk = MappedDisk(path)
             self.host.tell_guardian()
-            yield from aside(self.host.disk.mount, MOUNT_S)
+            yield from self.host.disk.change(self.host.disk.mount, MOUNT_S)
             return {"disk": self.host.disk.place.name}
         self.host.volume = Volume(path)
         self.host.tell_guardian()
@@ -154,7 +154,7 @@ class Operations:
         """
         try:
             yield from self._give_back(fault_id)
-        except Refused as error:
+        except (Refused, OSError) as error:
             raise Unsure("%s; and it is not surely given back: %s" % (refused, error)) from None
 
     def _disarm(self, request: Dict[str, Any]) -> Op:
