@@ -38,7 +38,7 @@ workload.deadline_s = 10
 """
 """For machines without KVM.  Each fault waits until all servers follow one leader again."""
 
-LATE_WRITEBACK = "sync && mount -o remount,commit=600 /dev/vda / && sysctl vm.dirty_expire_centisecs=60000"
+LATE_WRITEBACK = "sync && mount -o remount,commit=600 /dev/nvme0n1 / && sysctl vm.dirty_expire_centisecs=60000"
 """The kernel writes by itself after 10 minutes, not after 5 to 30 s: so a slow machine loses what a fast one does."""
 
 NO_WRITES = "workload.rate_per_s = 0.000001\n"

@@ -52,11 +52,18 @@ FIRST_PROGRAM = """\
 #!/bin/sh
 # The first program of a virtual machine.  The second disk is an archive of the files that are the host's own.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
+echo booted
+test -e /proc/self || { mount -t proc proc /proc; mount -t sysfs sysfs /sys; mount -t tmpfs -o mode=755 tmpfs /run; }
+modprobe -a virtio_pci virtio_rng virtio_blk virtio_net
 mkdir -p /dev/pts /dev/shm
+ln -sfn /proc/self/fd /dev/fd
+ln -sf fd/0 /dev/stdin
+ln -sf fd/1 /dev/stdout
+ln -sf fd/2 /dev/stderr
 mount -t devpts devpts /dev/pts
 mount -t tmpfs tmpfs /dev/shm
 mount -t tmpfs tmpfs /tmp
-tar -C / -xf /dev/vdb
+tar -C / -xf /dev/vda
 . /etc/onethrone
 hostname "$HOST"
 ip link set lo up
@@ -124,7 +131,7 @@ class Recipe:
     def _build(self, scratch: Path) -> None:
         """Makes `files` in the folder `scratch`."""
         if shutil.which(TOOL.tool, path=PATH) is None:
-            refuse_missing("containers", [TOOL])
+            refuse_missing("vms" if self.boots else "containers", [TOOL])
         packages = ",".join((*PACKAGES, *self.packages, *(KERNEL if self.boots else ())))
         archive, files = scratch / "files.tar", scratch / "files"
         # It ends with us, even if we are killed, and cleans up after itself.
@@ -144,9 +151,12 @@ def _make_disk(tree: Path, scratch: Path) -> None:
     disk = scratch / "files"
     disk.mkdir(mode=0o755)
     _run(as_root("mke2fs", "-q", "-t", "ext4", "-d", str(tree), str(disk / "disk.img"), DISK_SIZE), scratch)
-    for ours, pattern in (("vmlinuz", "vmlinuz-*"), ("initrd.img", "initrd.img-*")):
-        (kernel,) = (tree / "boot").glob(pattern)
-        kernel.rename(disk / ours)
+    (config,) = (tree / "boot").glob("config-*")
+    # An initial RAM disk doubles the time of a boot.  Only a kernel that cannot read its disk by itself gets one.
+    alone = {"CONFIG_BLK_DEV_NVME=y", "CONFIG_EXT4_FS=y"} <= set(config.read_text().splitlines())
+    for name in ("vmlinuz",) if alone else ("vmlinuz", "initrd.img"):
+        (file,) = (tree / "boot").glob(f"{name}-*")
+        file.rename(disk / name)
 
 
 @dataclass(frozen=True)

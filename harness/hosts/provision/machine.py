@@ -16,11 +16,17 @@ import time
 from harness.hosts.provision import linux
 
 READY_DEADLINE_S = 600.0
-"""Seconds until every sshd has to answer.  Without KVM, three machines take 25 s, or 51 s on two busy cores."""
+"""Seconds until every sshd has to answer.  Without KVM a boot takes seconds of a core, which may be busy."""
 KVM_SPEAKS_S = 10.0
 """A kernel that has printed nothing by then does not run under this machine's KVM."""
 MEMORY_MB = 512
-KERNEL = "root=/dev/vda rw console=ttyS0 net.ifnames=0 panic=1 quiet loglevel=4 init=/sbin/onethrone-init"
+KERNEL = (
+    "root=/dev/nvme0n1 rootwait rw devtmpfs.mount=1 nvme_core.io_timeout=3600 console=ttyS0 net.ifnames=0 panic=1"
+    " quiet loglevel=4 init=/sbin/onethrone-init mitigations=off cryptomgr.notests no_timer_check norandmaps"
+)
+"""With `norandmaps` a program has the same addresses at each start, so qemu translates its code only once."""
+EMULATED = ("-accel", "tcg,tb-size=256", "-cpu", "Nehalem")
+"""The oldest processor with x86-64-v2, which some programs need.  Newer instructions are slow to emulate."""
 
 
 def prepare(directory: str, image: str) -> None:
@@ -70,11 +76,17 @@ def _boot(name: str, own: str, number: int, image: str) -> int:
     """The process of a machine that runs: under KVM, or where that does not work, in software."""
     command = [
         *f"qemu-system-x86_64 -name {name} -machine q35 -m {MEMORY_MB} -nodefaults -display none".split(),
-        *("-kernel", f"{image}/vmlinuz", "-initrd", f"{image}/initrd.img", "-append", KERNEL),
-        *("-drive", f"file={own}/disk.qcow2,if=virtio"),
+        *("-kernel", f"{image}/vmlinuz", "-append", KERNEL),
+        *(("-initrd", f"{image}/initrd.img") if os.path.exists(f"{image}/initrd.img") else ()),
+        *("-drive", f"file={own}/disk.qcow2,if=none,id=root", "-device", "nvme,drive=root,serial=root"),
         *("-drive", f"file={own}/own.tar,if=virtio,format=raw,readonly=on"),
         *("-netdev", f"tap,id=net,ifname={name},script=no,downscript=no"),
-        *("-device", f"virtio-net-pci,netdev=net,mac=02:00:0a:2a:00:{number:02x}", "-device", "virtio-rng-pci"),
+        *(
+            "-device",
+            f"virtio-net-pci,netdev=net,romfile=,mac=02:00:0a:2a:00:{number:02x}",
+            "-device",
+            "virtio-rng-pci",
+        ),
         *("-serial", f"file:{own}/console.log", "-qmp", f"unix:{own}/qmp,server=on,wait=off"),
     ]
     with open(f"{own}/qemu.log", "ab") as log:
@@ -87,7 +99,7 @@ def _boot(name: str, own: str, number: int, image: str) -> int:
                 time.sleep(0.05)
             process.kill()
             process.wait()
-        return subprocess.Popen([*command, "-accel", "tcg,tb-size=128", "-cpu", "max"], stdout=log, stderr=log).pid
+        return subprocess.Popen([*command, *EMULATED], stdout=log, stderr=log).pid
 
 
 def _sshd_answers(address: str) -> bool:
