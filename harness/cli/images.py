@@ -1,4 +1,4 @@
-"""`onethrone images`: what the hosts of `--hosts containers:5` are made of."""
+"""`onethrone images`: what the hosts of `--hosts containers:5` and `--hosts vms:3` are made of."""
 
 from __future__ import annotations
 
@@ -20,19 +20,21 @@ def images() -> None:
     \b
       onethrone images build trixie
       onethrone images build bookworm+zookeeper     with one more package
+      onethrone images build --vm                   for --hosts vms:3
       onethrone run --hosts containers:5@trixie
     """
 
 
 @images.command()
 @click.argument("recipe", default="", metavar="[RELEASE+PACKAGE]")
+@click.option("--vm", "boots", is_flag=True, help="Build it for virtual machines. Default: for containers.")
 @JSON
-def build(recipe: str, as_json: bool) -> None:
+def build(recipe: str, boots: bool, as_json: bool) -> None:
     """Build an image now, before a run needs it.
 
     A release is bookworm (the default) or trixie. The release and the packages are optional.
     """
-    _show([Image(Recipe.parse(recipe).folder())], as_json)
+    _show([Image(Recipe.parse(recipe, boots=boots).folder())], as_json)
 
 
 @images.command(name="list")

@@ -219,7 +219,7 @@ GROUPS: dict[str, dict[str, Options]] = {
         "list": {"--json": None},
     },
     "lab": {"up": {**_DOWN, "--hosts": ["3"]}, "down": _DOWN, "list": {"--json": None}, "shell": {"--dir": []}},
-    "images": {"build": {"--json": None}, "list": {"--json": None}, "remove": {"--all": None}},
+    "images": {"build": {"--json": None, "--vm": None}, "list": {"--json": None}, "remove": {"--all": None}},
     "system": {"check": {"--server": ["2", "9"], "--start": ["1s"], "--log": []}},
 }
 """The options of each sub-command."""
