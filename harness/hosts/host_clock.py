@@ -18,7 +18,8 @@ The rules:
 1.  The true time lies within the bound.  Where nothing bounds it (it is before the first exchange, or after the stamp
     of the message that it came with), `TimeUnknown` is raised: there is no guess.
 2.  Facts that contradict each other mean that our own clock stood still, or that a clock runs wrong by more than DRIFT.
-    All facts so far are dropped then.
+    All facts so far are dropped then.  So they are when the host's clock leaps, ahead or back, as it may in a move to
+    another machine.
 3.  A time of the wall clock that fits two instants, since the clock was set back, is mapped to both and what is
     between.  (A clock that is set and set back between two messages is not seen.)
 4.  Two short exchanges between which the host lost time say that it stood still, and for how long (`Standstill`).  One
@@ -128,9 +129,7 @@ class HostClock:
         with self._lock:
             fact = (said, received * _UNIT - said * _SLOW + _ROUNDING)
             if self._earliest and fact[1] < self._earliest[-1][1] and said >= self._earliest[-1][0]:
-                self._earliest.clear()
-                self._latest.clear()
-                self._exchanges.clear()
+                self._drop_facts()
             if self._latest and said < self._latest[-1][0]:
                 return
             while self._latest and self._latest[-1][1] >= fact[1]:
@@ -139,12 +138,19 @@ class HostClock:
             if len(self._latest) > FACTS_MAX:
                 del self._latest[:-1:2]
 
+    def _drop_facts(self) -> None:
+        self._earliest.clear()
+        self._latest.clear()
+        self._exchanges.clear()
+
     def exchange(self, sent: int, heard: int, answered: int, received: int) -> Standstill | None:
         """We sent once and received by our clock; the host heard and answered by its own.
 
         Returns when the host stood still since the exchanges before, if it did.
         """
         with self._lock:
+            if any(old.received < sent and heard < old.answered for old in self._exchanges):  # its clock went back
+                self._drop_facts()
             self.asked(sent, heard)
             self.told(answered, received)
             if not self._earliest:

@@ -162,6 +162,16 @@ def test_facts_that_contradict_each_other_are_dropped() -> None:
     assert abs(clock.to_controller_time(40_101 * MS)[0] - 10_101 * MS) <= 2 * MS
 
 
+@pytest.mark.parametrize("leap", [-3600 * S, -20 * S, 20 * S])
+def test_a_clock_that_leapt_is_mapped_by_what_is_known_since(leap: int) -> None:
+    clock = HostClock()
+    for sent in range(0, 63 * S, S):
+        heard = 7200 * S + sent + MS + leap * (sent > 60 * S)
+        clock.exchange(sent, heard, heard, sent + 2 * MS)
+    ours, error = clock.to_controller_time(7262 * S + leap)
+    assert abs(ours - 62 * S) <= error < 5 * MS
+
+
 def test_no_time_is_guessed() -> None:
     clock = HostClock()
     with pytest.raises(HarnessError, match="before anything was heard"):
