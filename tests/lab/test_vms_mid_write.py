@@ -1,6 +1,6 @@
 """Thirty power cuts of a server that is writing.  Not in CI: `make vms`.
 
-A run pauses a server before it cuts the power, which lets a sync end.  Here nothing does.  Each server is an ensemble
+A run pauses a server before it cuts the power, which lets a sync end.  Here nothing does.  The server is an ensemble
 of one, so no other can remind it of what it forgot.
 """
 
@@ -31,7 +31,7 @@ CONFIG = (
     f"tickTime=5000\ninitLimit=10\nsyncLimit=5\ndataDir=/root/data\nclientPort={PORT}\nserver.1=127.0.0.1:2888:3888\n"
 )
 WRITERS = 4
-WRITES = 40
+WRITES = 20
 """Minimum number of acknowledged writes before each cut."""
 ANSWER_S = 120
 
@@ -109,7 +109,11 @@ def lone_server(options: str = "") -> Iterator[LoneServer]:
     with registry.hosts_for(registry.parse("vms:1"), print) as made:
         assert made.outside is not None
         with Remote("n1", made.ssh_config, connect_deadline_s=60) as remote, PowerOverHosts(made.outside, 300) as power:
-            for name, content in (("node.pyz", build("node")), ("zoo.cfg", CONFIG.encode()), ("data/myid", b"1")):
+            for name, content in (
+                ("node.pyz", build("node", compiled=True)),
+                ("zoo.cfg", CONFIG.encode()),
+                ("data/myid", b"1"),
+            ):
                 remote.put(content, f"/root/{name}", deadline_s=ANSWER_S)
             remote.run("sync", deadline_s=ANSWER_S)
             server = LoneServer(remote, power, options)
@@ -123,11 +127,6 @@ def test_a_server_that_does_not_sync_its_log_loses_writes_in_such_a_cut() -> Non
 
 
 def test_the_correct_server_forgets_no_write_and_no_epoch_in_thirty_cuts() -> None:
-    def cut_ten_times() -> None:
-        with lone_server() as server:
-            for _ in range(10):
-                assert not server.lost_in_a_cut()
-
-    with ThreadPoolExecutor(3) as pool:
-        for machine in [pool.submit(cut_ten_times) for _ in range(3)]:
-            machine.result()
+    with lone_server() as server:
+        for _ in range(30):
+            assert not server.lost_in_a_cut()

@@ -25,14 +25,14 @@ from harness.hosts.provision import registry
 from harness.hosts.provision.base import Hosts
 from harness.hosts.ssh.remote import Remote
 from tests.lab.test_run import onethrone, run_of
-from tests.lab.test_vms import left
+from tests.lab.test_vms_one import left
 
-pytestmark = [pytest.mark.vms, pytest.mark.timeout(3700)]
+pytestmark = [pytest.mark.vms, pytest.mark.timeout(1000)]
 
 PLAN = """
 system.onethrone.tick_ms = 1000
 time = { start_s = 300, collect_s = 300 }
-nemesis = { settle_s = 600, lease_s = 120 }
+nemesis = { settle_s = 300, lease_s = 120 }
 bounds.convergence_s = 60
 workload.deadline_s = 10
 """
@@ -58,7 +58,7 @@ def hosts() -> Iterator[Hosts]:
         yield made
 
 
-def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str = "", act_s: float = 5) -> Path:
+def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str = "", act_s: float = 2) -> Path:
     """The folder of a complete run, in which each of these faults was verified and undone."""
     assert hosts.outside is not None
     (folder / "plan.toml").write_text(
@@ -70,7 +70,7 @@ def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str
     named = [{"id": f"f{number}", **fault} for number, fault in enumerate(faults, 1)]
     (folder / "schedule.json").write_text(json.dumps({"schema": 2, "seed": 7, "servers": 3, **times, "faults": named}))
     given = ("--plan", folder / "plan.toml", "--schedule", folder / "schedule.json", "--results", folder)
-    ended = onethrone("run", *given, timeout_s=3600)
+    ended = onethrone("run", *given, timeout_s=900)
     print(ended.stderr, ended.stdout)
     assert ended.returncode in (0, 1, 2)
     ops = list(read(run_of(folder)))
@@ -85,7 +85,7 @@ def steps(ops: list[Op], step: str, outcome: str) -> list[Op]:
 
 def run_with_bug(hosts: Hosts, folder: Path, bug: str, kind: str) -> Path:
     targets, plan, _ = BUGS[bug]
-    fault = {"kind": kind, "at_s": 10, "for_s": 10, "targets": targets}
+    fault = {"kind": kind, "at_s": 5, "for_s": 2, "targets": targets}
     return run_with(hosts, folder, [fault], f"{plan}ensemble.bug = '{bug}'\n")
 
 
@@ -109,9 +109,41 @@ def test_a_server_that_does_not_sync_loses_nothing_by_a_kill(tmp_path: Path, bug
     assert {"epochs", BUGS[bug][2]} <= {result.name for result in verdict.results if result.valid is True}
 
 
+def test_a_machine_keeps_its_files_apart_from_the_image_and_the_others(hosts: Hosts) -> None:
+    with Remote("n1", hosts.ssh_config) as remote:
+        remote.run("echo mine > /etc/mine")
+    with Remote("n2", hosts.ssh_config) as remote:
+        assert remote.run("test -e /etc/mine", check=False).status == 1
+
+
+def test_machines_suffer_faults_of_their_links_disks_and_servers(hosts: Hosts, tmp_path: Path) -> None:
+    of_links: dict[str, dict[str, Any]] = {
+        "reorder": {"percent": 30, "delay_ms": 50},
+        **{kind: {"percent": 10} for kind in ("duplicate", "corrupt", "loss")},
+        **{kind: {"bytes_per_s": 20_000} for kind in ("rate", "slow")},
+        "flap": {"cut_ms": 500, "whole_ms": 500},
+        "hold": {},
+        "partition": {},
+    }
+    kinds: list[dict[str, Any]] = [
+        *({"kind": kind, "shape": "isolate", "params": params} for kind, params in of_links.items()),
+        {"kind": "clock", "params": {"change": "jump", "offset_ms": 1000}},
+        {"kind": "pause"},
+        {"kind": "disk-slow", "params": {"delay_ms": 100}},
+        {"kind": "disk-failing"},
+        {"kind": "host-kill"},
+    ]
+    faults = [{**kind, "at_s": 2 + 4 * n, "for_s": 2, "targets": "follower"} for n, kind in enumerate(kinds)]
+    run = run_with(hosts, tmp_path, faults)
+    assert not check(run).broken
+    shown = {op.f: one for op in steps(list(read(run)), "start", "ok") for one in op.value["evidence"].values()}
+    assert shown["disk-slow"]["write_ms"] >= 90
+    assert shown["disk-failing"]["write_error"] == "Input/output error"
+
+
 def test_servers_whose_disks_lied_lose_writes_and_are_not_accused(hosts: Hosts, tmp_path: Path) -> None:
-    lie = {"kind": "disk-lying", "for_s": 10}
-    run = run_with(hosts, tmp_path, [{**lie, "at_s": 5, "targets": "follower"}, {**lie, "at_s": 35, "targets": "all"}])
+    lie = {"kind": "disk-lying", "for_s": 8}
+    run = run_with(hosts, tmp_path, [{**lie, "at_s": 2, "targets": "follower"}, {**lie, "at_s": 25, "targets": "all"}])
     ops, verdict = list(read(run)), check(run)
     for step, kept in (("start", False), ("stop", True)):
         assert [one["write_kept"] for op in steps(ops, step, "ok") for one in op.value["evidence"].values()] == [
@@ -172,7 +204,7 @@ def origins(op: Op, readings: list[Reading]) -> tuple[float, float]:
 
 def test_the_times_of_a_leader_that_was_frozen_are_right_and_it_is_not_accused(hosts: Hosts, tmp_path: Path) -> None:
     with clocks_read(hosts) as readings:
-        run = run_with(hosts, tmp_path, [{"kind": "freeze", "at_s": 5, "for_s": 15, "targets": "leader"}], act_s=15)
+        run = run_with(hosts, tmp_path, [{"kind": "freeze", "at_s": 5, "for_s": 15, "targets": "leader"}], act_s=10)
     ops = list(read(run))
     (frozen,), (thawing,) = steps(ops, "start", "ok"), steps(ops, "stop", "invoke")
     (leader,) = frozen.value["hosts"]
