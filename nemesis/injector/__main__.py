@@ -15,14 +15,11 @@ import select
 import socket
 import sys
 import time
-import traceback
 from typing import Callable, Dict, List, Optional
 
-from nemesis.injector import abilities, leftovers, net, relay
+from nemesis.injector import relay
 from nemesis.injector.errors import Refused
-from nemesis.injector.guardian import Guard, heal_folder
 from nemesis.injector.pace import PACE
-from nemesis.injector.resident import Resident
 
 WRONG_USAGE = 254
 FAILED = 255
@@ -48,9 +45,12 @@ def main(arguments: Optional[List[str]] = None) -> int:
     if options.command == "attach":
         why = relay.relay(os.path.join(folder, "socket"))
         return _fail(why, FAILED) if why else 0
+    # Only now: while a relay starts, the lease runs, and a slow host takes seconds to import the rest.
+    from nemesis.injector import abilities, guardian, leftovers
+
     answers: Dict[str, Callable[[], object]] = {
         "abilities": abilities.probe_at_once,
-        "heal": lambda: heal_folder(folder),
+        "heal": lambda: guardian.heal_folder(folder),
         "clean": lambda: leftovers.clean(folder, options.force),
     }
     if options.command in answers:
@@ -93,6 +93,9 @@ def serve(folder: str, lease_s: float) -> int:
 
 def _become_resident(folder: str, path: str, lease_s: float, writing: int) -> None:
     """Never returns."""
+    import traceback
+
+    from nemesis.injector import net
 
     def say(answer: object) -> None:
         os.write(writing, json.dumps(answer).encode() + b"\n")
@@ -135,6 +138,9 @@ def _leave_the_channel(folder: str) -> None:
 
 
 def _serve_alone(folder: str, path: str, lease_s: float, say: Callable[[object], None]) -> None:
+    from nemesis.injector.guardian import Guard
+    from nemesis.injector.resident import Resident
+
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)
     guard = Guard(folder, lease_s)

@@ -89,7 +89,7 @@ class Resident:
         self.forgotten = 0
         self.events: Deque[Dict[str, Any]] = collections.deque(maxlen=KEPT)
         self.event_seq = 0
-        self.heard_at = time.monotonic()
+        self.heard_at = time.monotonic() + PACE.stretched(lease_s) - lease_s  # no fault precedes the first word
         self.leases_lost = 0
         self.running = True
         self.host = Host(folder, self.notify, self.later, self.guard_state)

@@ -23,6 +23,7 @@ from typing import Any, Dict, NamedTuple, Optional
 
 from nemesis.injector.abilities import boot_id
 from nemesis.injector.errors import Refused
+from nemesis.injector.pace import PACE
 
 EXACT_NS = 1_000_000
 """How far the clock may be from where it was set."""
@@ -61,7 +62,7 @@ def lead() -> int:
 
 def put(wanted: int) -> int:
     """Set the wall clock so that it has this lead; returns the lead that it then has.  Raises Refused."""
-    until = since_boot() + SETTING_NS
+    until = since_boot() + PACE.stretched(SETTING_NS)
     while True:
         try:
             set_clock(since_boot() + wanted)

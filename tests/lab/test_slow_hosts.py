@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness import unexpected
+from harness.hosts.archive import build
 from harness.hosts.cluster import connected
 from harness.hosts.injectors import Injectors
 from harness.hosts.provision.lab import Lab
@@ -43,6 +44,12 @@ def test_a_slow_host_has_more_time_for_each_step_and_the_same_lease() -> None:
                 log = f"cat {DIRECTORY}/injector.log"
                 silent = wait_for(lambda: re.search(r"no request for (\S+) s", own.run(log).text), "it heals", 90)
                 assert float(silent[1]) < lease_s * SLOWNESS_MAX
+
+
+def test_the_injector_of_a_slow_host_waits_longer_for_its_first_word() -> None:
+    with Lab.up(1) as lab, Remote("n1", lab.ssh_config) as remote:
+        remote.put(build("nemesis.injector", compiled=True), f"{DIRECTORY}/pyz")
+        remote.run(f"cd {DIRECTORY} && python3 pyz serve --dir . --lease 0.5 --slowness 100 && sleep 1.5 && ls socket")
 
 
 def test_a_transfer_is_tried_again_while_its_host_takes_no_connection(tmp_path: Path) -> None:
