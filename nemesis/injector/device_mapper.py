@@ -26,7 +26,8 @@ _TARGET = struct.Struct("=QQiI16s")
 _VERSION = (4, 0, 0)
 _CREATE, _REMOVE, _SUSPEND, _LOAD, _STATUS = 3, 4, 6, 9, 12
 _OF_TABLE, _SKIP_LOCKFS, _NO_FLUSH, _DEFERRED = 1 << 4, 1 << 10, 1 << 11, 1 << 17
-_BUFFER_BYTES = 4096
+_BUFFER_BYTES = 1024
+"""With a larger buffer, `fcntl.ioctl` lets no other thread run until the kernel has answered."""
 
 
 def create(name: str, table: str) -> str:
