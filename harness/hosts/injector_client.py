@@ -38,6 +38,7 @@ from harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
 from harness.hosts.ssh.process import RemoteProcess
 from harness.hosts.ssh.remote import Remote
 from harness.runs import signals
+from nemesis.injector.pace import Pace
 
 LOG = logging.getLogger(__name__)
 
@@ -119,7 +120,7 @@ class Injector:
         the host is lost.
         """
         self.host = remote.name
-        self.slowness = remote.slowness
+        self.slowness, self._pace = remote.slowness, Pace(remote.slowness, lease_s)
         self.clock = HostClock()
         self.wall_clock = WallClock()
         self.appeared = (0, 0)
@@ -155,7 +156,7 @@ class Injector:
         self._reader: threading.Thread | None = None
         self._heard_ns = 0
         self._attach_s = min(15.0, max(2.0, lease_s / 2))
-        """Maximum seconds for a new channel.  A virtual machine without KVM takes 12 s for one."""
+        """Maximum seconds for a new channel.  It grows with the time that the first one took."""
         self._closing = threading.Event()
 
     # ---- life ------------------------------------------------------------------------------------------------------
@@ -292,7 +293,7 @@ class Injector:
         pending.sendings += 1
         pending.sent_ns = pending.sent_ns or time.monotonic_ns()
         try:
-            process.send_line(pending.line, SEND_DEADLINE_S)
+            process.send_line(pending.line, self._pace.blocking(SEND_DEADLINE_S))
         except HostError as error:
             LOG.info("%s: a request waits for a new channel: %s", self.host, error)
             process.close()
@@ -342,7 +343,7 @@ class Injector:
             self.give_up(f"the controller could not go on hearing it: {unexpected(error)}")
 
     def _read_on(self) -> None:
-        silent_ns = int(max(4 * HEARTBEAT_S, min(10.0, self._lease_s / 3)) * 1e9)
+        silent_ns = int(self._pace.blocking(max(4 * HEARTBEAT_S, min(10.0, self._lease_s / 3))) * 1e9)
         while not self._closing.is_set() and not self.lost:
             process = self._process
             line: bytes | None = None
@@ -367,7 +368,7 @@ class Injector:
     def _again(self, process: RemoteProcess | None) -> bool:
         """Make a new channel; False when that is over: closing, or the host is lost."""
         until = time.monotonic() + 2 * self._lease_s
-        pause_s = 0.05
+        pause_s, login_s = 0.05, self._pace.blocking(self._remote.connect_deadline_s)
         silent = process is not None and time.monotonic_ns() - self._heard_ns > 1e9
         while not self._closing.is_set() and not self.lost:
             if self.away:
@@ -376,7 +377,7 @@ class Injector:
                 self._closing.wait(pause_s)
                 continue
             try:
-                if silent and self._remote.revives(self._process):  # heartbeats go on meanwhile, and keep the lease
+                if silent and self._remote.revives(self._process, login_s):  # heartbeats keep the lease meanwhile
                     return True
                 self._drop_channel()
                 self._attach(self._attach_s)

@@ -6,15 +6,15 @@ from __future__ import annotations
 class Pace:
     """Stretches the time that this host has for a step of ours.  Never for a lease, or for how long a fault lasts."""
 
-    def __init__(self) -> None:
-        self.slowness = 1.0
-        self.lease_s = float("inf")
+    def __init__(self, slowness: float = 1.0, lease_s: float = 0.0) -> None:
+        self.slowness = slowness
+        self.lease_s = lease_s
 
     def stretched(self, seconds: float) -> float:
         return seconds * self.slowness
 
     def blocking(self, seconds: float) -> float:
-        """For a step during which nobody watches the lease: it grows to half a lease at most."""
+        """For a step during which nobody watches or renews the lease: it grows to half a lease at most."""
         return max(seconds, min(self.stretched(seconds), self.lease_s / 2))
 
 

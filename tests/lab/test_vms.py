@@ -11,7 +11,7 @@ from tests.lab.test_run import SCHEDULES, onethrone, run_of
 
 pytestmark = [pytest.mark.vms, pytest.mark.timeout(900)]
 
-PLAN = "time.start_s = 300\nbounds.convergence_s = 25\n"
+PLAN = "time.start_s = 300\nnemesis.lease_s = 120\nbounds.convergence_s = 25\n"
 """For machines without KVM that share a core with others."""
 
 

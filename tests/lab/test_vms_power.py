@@ -27,7 +27,7 @@ from harness.hosts.ssh.remote import Remote
 from tests.lab.test_run import onethrone, run_of
 from tests.lab.test_vms_one import left
 
-pytestmark = [pytest.mark.vms, pytest.mark.timeout(1000)]
+pytestmark = [pytest.mark.vms, pytest.mark.timeout(1900)]
 
 PLAN = """
 system.onethrone.tick_ms = 1000
@@ -70,7 +70,7 @@ def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str
     named = [{"id": f"f{number}", **fault} for number, fault in enumerate(faults, 1)]
     (folder / "schedule.json").write_text(json.dumps({"schema": 2, "seed": 7, "servers": 3, **times, "faults": named}))
     given = ("--plan", folder / "plan.toml", "--schedule", folder / "schedule.json", "--results", folder)
-    ended = onethrone("run", *given, timeout_s=900)
+    ended = onethrone("run", *given, timeout_s=1800)
     print(ended.stderr, ended.stdout)
     assert ended.returncode in (0, 1, 2)
     ops = list(read(run_of(folder)))

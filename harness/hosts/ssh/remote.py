@@ -153,13 +153,13 @@ class Remote:
         self.close()
         self.connect()
 
-    def revives(self, silent: RemoteProcess | None) -> bool:
+    def revives(self, silent: RemoteProcess | None, deadline_s: float) -> bool:
         """Reconnect, unless this process speaks again by the time that there is a new connection: then True.
 
         The old connection stays in use meanwhile, since a host that only stood still answers there first.
         """
         try:
-            new = self._connect(Deadline(self.connect_deadline_s))
+            new = self._connect(Deadline(deadline_s))
         except HostError:
             if silent is not None and silent.has_line(REVIVAL_S):
                 return True
