@@ -15,7 +15,7 @@ from harness.hosts.root import SharedFolder
 from harness.hosts.ssh.remote import UNREACHABLE, Remote
 
 DEADLINE_S = 600.0
-"""Maximum seconds for a host to boot.  Without KVM a virtual machine takes 25 s, and on a busy machine minutes."""
+"""Maximum seconds for a host to boot.  Without KVM a virtual machine takes minutes on a busy machine."""
 BETWEEN_NS = 1_000_000_000
 """What the clock is taken to go on by from a host's last word before a boot to its first one after it."""
 
