@@ -76,7 +76,8 @@ class NetDeed(Deed):
         planned = self.host.queues.plan(slow)
         self.host.tell_guardian(table=True, devices=[queue.device for queue in planned.values()])
         self.host.queues.add(fault_id, planned)
-        return {**links, **{address: {"class": queue.classid} for address, queue in planned.items()}}
+        others = {address: link for address, link in links.items() if address not in slow}
+        return {**others, **{address: {"class": queue.classid} for address, queue in planned.items()}}
 
     def _toggle(self, fault_id: str, flap: Dict[str, float]) -> None:
         """A flap's timer: cut what is whole, or make whole what is cut; ends with the fault."""

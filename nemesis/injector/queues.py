@@ -14,6 +14,7 @@ The rules:
     back exactly.  The kernel's default (handle 0:) comes back by itself when ours is deleted.
 2.  Our root queue has the handle 7e1e:, and is there while a fault needs it, and not a moment longer.
 3.  A fault counts when the kernel lists its disciplines under the handles that they were given.
+4.  An address without a route gets no packets, so it needs no queue: a peer may be in networks that we are not in.
 """
 
 from __future__ import annotations
@@ -81,8 +82,12 @@ class Queues:
         planned = {}
         for (address, link), minor in zip(links.items(), free):
             device = _device(address)
+            if not device:
+                continue
             words = _held(HELD_BYTES_PER_S, _frame_bytes(device)) if "hold" in link else discipline(link)
             planned[address] = Queue(device, minor, words, "hold" in link)
+        if not planned:
+            raise Refused("there is no route to %s" % ", ".join(links))
         return planned
 
     def add(self, fault_id: str, queues: Dict[str, Queue]) -> Dict[str, Any]:
@@ -239,11 +244,14 @@ def _handles(device: str) -> List[str]:
 
 
 def _device(address: str) -> str:
-    """The device that packets to the address leave by."""
-    found = json.loads(_run(["ip", "-json", "route", "get", address]) or "[]")
-    if not found or "dev" not in found[0]:
-        raise Refused("there is no route to %s" % address)
-    return str(found[0]["dev"])
+    """The device that packets to the address leave by; empty if there is no route."""
+    try:
+        found = json.loads(_run(["ip", "-json", "route", "get", address]) or "[]")
+    except Refused as error:
+        if "RTNETLINK answers" not in str(error):  # the kernel's no: unreachable, prohibited, or a black hole
+            raise
+        return ""
+    return str(found[0].get("dev", "")) if found else ""
 
 
 def _tc(*words: str, given: str = "") -> str:

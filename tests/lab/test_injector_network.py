@@ -148,6 +148,22 @@ def test_a_link_that_is_held_up_delivers_nothing_and_then_everything_at_once(thr
     assert "htb" not in three.sh("n2", "tc qdisc show")
 
 
+@pytest.mark.parametrize("link", [{"slow": {"bytes_per_s": 1000}}, {"hold": {}}], ids=["slow", "hold"])
+def test_an_address_without_a_route_needs_no_queue(three: Ensemble, link: dict[str, object]) -> None:
+    """A peer may also have a management network, or docker0."""
+    apart = dict.fromkeys(("10.66.0.11", "fd66::11"), link)
+    verified = three.ask("n2", "net", fault="f1", links={**apart, **from_(three, "n1", **link)})
+    assert verified == {"rules": 1, "queues": 1}
+    assert "there is no route to 10.66.0.11" in three.refused("n2", "net", fault="f2", links=apart)
+
+
+def test_the_kernels_reason_is_not_hidden_by_queues_that_were_never_made(three: Ensemble) -> None:
+    three.ask("n2", "net", fault="f1", links=from_(three, "n1", slow={"bytes_per_s": 1000}))
+    links = {**from_(three, "n1", delay={"delay_ms": 50}), **from_(three, "n3", delay={"delay_ms": 50})}
+    assert "Specified qdisc kind is unknown" in three.refused("n2", "net", fault="f2", links=links)
+    assert three.sh("n2", "tc class show dev eth0").count("class htb") == 1
+
+
 def test_a_queue_of_somebody_else_is_left_alone(three: Ensemble) -> None:
     three.sh("n2", "tc qdisc add dev eth0 root handle 5: tbf rate 100mbit burst 32kbit latency 400ms")
     before = three.sh("n2", "tc qdisc show dev eth0")
