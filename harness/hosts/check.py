@@ -175,8 +175,9 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, found
         if not reason:
             found("fine", f"{ability} works")
         elif kinds:
-            remedy = _REMEDIES[ability]
-            if "not permitted" in reason and ability in _OF_NETWORK:
+            cause = "tbf" if ability == "frames" and report.abilities["tbf"] else ability
+            remedy = _REMEDIES[cause]
+            if "not permitted" in reason and cause in _OF_NETWORK:
                 remedy = f"{_IN_CONTAINER}NET_ADMIN."
             found("lacking", f"no {ability} ({reason}): rules out {', '.join(kinds)}", remedy)
         else:

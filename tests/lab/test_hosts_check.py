@@ -94,6 +94,23 @@ def test_a_missing_ability_has_its_reason_its_faults_and_its_remedy(reports: dic
     assert abilities([report])[NO_TOOLS]["nft"] == report.abilities["nft"]
 
 
+def test_root_without_a_capability_loses_only_the_faults_that_need_it_and_the_remedy_names_it() -> None:
+    with Lab.up(2) as lab:
+        config = lab.ssh_config.read_text()
+        for right in ("sys_admin", "net_admin"):
+            config = config.replace(" -- /", f" -- setpriv --bounding-set=-{right} --inh-caps=-all /", 1)
+        lab.ssh_config.write_text(config)
+        first, second = check_hosts(list(lab.hosts), lab.ssh_config)
+
+    def remedy(report: HostReport, ability: str) -> str:
+        return "".join(finding.remedy for finding in report.findings if finding.what.startswith(f"no {ability} "))
+
+    assert "--cap-add SYS_ADMIN" in remedy(first, "mount")
+    for ability in ("nft", "tbf", "frames"):
+        assert first.abilities[ability] == ""
+        assert "--cap-add NET_ADMIN" in remedy(second, ability), ability
+
+
 def test_a_host_without_python_is_unusable(reports: dict[str, HostReport]) -> None:
     assert not reports[NO_PYTHON].usable
     assert "no python3" in whats(reports[NO_PYTHON], "unusable")
