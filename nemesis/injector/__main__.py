@@ -139,6 +139,7 @@ def _leave_the_channel(folder: str) -> None:
 
 def _serve_alone(folder: str, path: str, lease_s: float, say: Callable[[object], None]) -> None:
     from nemesis.injector.guardian import Guard
+    from nemesis.injector.leftovers import abandon
     from nemesis.injector.resident import Resident
 
     with contextlib.suppress(FileNotFoundError):
@@ -155,6 +156,8 @@ def _serve_alone(folder: str, path: str, lease_s: float, say: Callable[[object],
     say({"ready": os.getpid(), "already": False})
     try:
         resident.serve()
+        if resident.leases_lost == 2:
+            abandon(folder)
     finally:
         for name in (path, "pid"):
             with contextlib.suppress(OSError):

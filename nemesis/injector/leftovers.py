@@ -2,13 +2,15 @@
 
 A run's folder has another one in it, `injector`.  It is in use while the injector or its guardian lives.  An injector
 that has ended in order leaves no state; then its run may still fetch files, and a run that begins has no injector yet.
-So a folder without a state is left alone while it is young.  By `force`, whatever a run has here is ended, too.
+So a folder without a state is left alone while it is young, unless its injector ended because the controller was gone.
+By `force`, whatever a run has here is ended, too.
 
 Where no injector is at work, our table of rules and our queues are nobody's, and go as well: their folder may be gone.
 """
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import json
 import os
@@ -25,6 +27,14 @@ YOUNG_S = 900.0
 """More than a run needs before its injector, and after it."""
 REMOVE_S = 3.0
 """Maximum seconds to remove a folder."""
+ABANDONED = "abandoned"
+"""A file in the folder of an injector whose controller was silent for two leases."""
+
+
+def abandon(injector: str) -> None:
+    """Mark the folder as one that no run needs any more."""
+    with contextlib.suppress(OSError):  # on a full disk it goes when it is old
+        open(os.path.join(injector, ABANDONED), "wb").close()
 
 
 def clean(above: str, force: bool = False) -> Dict[str, Dict[str, str]]:
@@ -42,7 +52,7 @@ def clean(above: str, force: bool = False) -> Dict[str, Dict[str, str]]:
             if state is not None and _lives(state) and not force:
                 found["live"][name] = "its injector is at work"
                 continue
-            if state is None and time.time() - os.stat(injector).st_mtime < YOUNG_S and not force:
+            if state is None and _may_be_needed(injector) and not force:
                 found["needed"][name] = "it is less than %d minutes old" % (YOUNG_S / 60)
                 continue
             left = [] if state is None else (heal_folder(injector) or {}).get("left", [])
@@ -56,6 +66,11 @@ def clean(above: str, force: bool = False) -> Dict[str, Dict[str, str]]:
     if not found["live"] and _alone(REMOVE_S if found["gone"] else 0.0):
         _remove_strays(found)
     return found
+
+
+def _may_be_needed(injector: str) -> bool:
+    young = time.time() - os.stat(injector).st_mtime < YOUNG_S
+    return young and not os.path.exists(os.path.join(injector, ABANDONED))
 
 
 def _alone(within_s: float) -> bool:

@@ -155,7 +155,7 @@ class Resident:
             self._heal()
         elif self.leases_lost == 1 and silent_s > 2 * self.lease_s:
             log("no request for %.1f s: exiting" % silent_s)
-            self.running = False
+            self.leases_lost, self.running = 2, False
 
     def _heal(self) -> None:
         """The lease has run out: undo every fault, and say which are undone.  The others are tried again, until the

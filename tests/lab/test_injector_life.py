@@ -63,7 +63,7 @@ def nothing_is_left(hosts: Ensemble) -> None:
     assert "htb" not in hosts.sh("n1", "tc qdisc show")
     assert "onethrone on" not in hosts.sh("n1", "mount")
     assert hosts.sh("n1", "ls -A /dev/shm") == ""
-    kept = ["onethrone-injector.pyz", "injector.log", "out", "err"]
+    kept = ["onethrone-injector.pyz", "injector.log", "out", "err", "abandoned"]
     left = [name for name in hosts.sh("n1", f"ls -A {DIRECTORY}").split() if name not in kept]
     assert left == [], "neither a socket, nor a pid, nor a clock file, nor nft's history"
 
