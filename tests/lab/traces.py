@@ -18,7 +18,7 @@ DEADLINE_S = 60
 CREATOR = """
 import subprocess, sys
 from harness.hosts.provision.lab import Lab
-lab = Lab.up(3, sys.argv[1], ephemeral=sys.argv[2] == "ephemeral", scheme=sys.argv[3], image=sys.argv[4])
+lab = Lab.up(3, sys.argv[1], ephemeral=sys.argv[2] == "ephemeral")
 # Somebody is logged in, and something runs on a host that belongs to no session.
 stays = "setsid sleep 1000 >/dev/null 2>&1 </dev/null &"
 subprocess.run(["ssh", "-F", lab.ssh_config, "n1", stays], check=True, timeout=60)
@@ -92,12 +92,12 @@ def end(way: str, creator: "subprocess.Popen[str]", warden: int, directory: Path
     elif way == "kill the warden":
         os.kill(warden, signal.SIGKILL)
     elif way == "kill the keeper":
-        os.kill(children_of(warden)[0], signal.SIGKILL)
-    elif way == "kill warden and keeper, then down":
-        keeper = children_of(warden)[0]
-        os.kill(warden, signal.SIGSTOP)
+        _sweeper, keeper = children_of(warden)
         os.kill(keeper, signal.SIGKILL)
-        os.kill(warden, signal.SIGKILL)
+    elif way == "kill everything, then down":
+        os.kill(warden, signal.SIGSTOP)
+        for pid in (*children_of(warden), warden):
+            os.kill(pid, signal.SIGKILL)
         reap()
         from harness.hosts.provision.lab import end as end_lab
 
@@ -109,11 +109,11 @@ def end(way: str, creator: "subprocess.Popen[str]", warden: int, directory: Path
     creator.wait(DEADLINE_S)
 
 
-def one_way(way: str, directory: Path, made_of: list[str]) -> dict[str, object]:
+def one_way(way: str, directory: Path) -> dict[str, object]:
     before = traces(directory)
     life = "standing" if "then down" in way else "ephemeral"
     creator = subprocess.Popen(
-        [sys.executable, "-c", CREATOR, str(directory), life, *made_of],
+        [sys.executable, "-c", CREATOR, str(directory), life],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
@@ -130,7 +130,7 @@ def killed_while_it_comes_up(directory: Path) -> dict[str, object]:
     before = traces(directory)
     started = time.monotonic()
     creator = subprocess.Popen(
-        [sys.executable, "-c", CREATOR, str(directory), "ephemeral", "lab", ""],
+        [sys.executable, "-c", CREATOR, str(directory), "ephemeral"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
     )
@@ -144,7 +144,7 @@ def killed_while_it_comes_up(directory: Path) -> dict[str, object]:
     steps = 16
     for step in range(steps):
         creator = subprocess.Popen(
-            [sys.executable, "-c", CREATOR, str(directory), "ephemeral", "lab", ""],
+            [sys.executable, "-c", CREATOR, str(directory), "ephemeral"],
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
         )
@@ -158,9 +158,9 @@ def killed_while_it_comes_up(directory: Path) -> dict[str, object]:
 
 
 def main() -> None:
-    way, directory, made_of = sys.argv[1], Path(sys.argv[2]), sys.argv[3:] or ["lab", ""]
+    way, directory = sys.argv[1], Path(sys.argv[2])
     early = way == "kill the creator early"
-    result = killed_while_it_comes_up(directory) if early else one_way(way, directory, made_of)
+    result = killed_while_it_comes_up(directory) if early else one_way(way, directory)
     print(json.dumps(result))
 
 

@@ -1,4 +1,4 @@
-"""Containers of podman on this machine, with a Debian of their own: `containers:5`, `containers:3@trixie+zookeeper`.
+"""Containers on this machine, with a Debian of their own: `containers:5`, `containers:3@trixie+zookeeper`.
 
 They are hosts of a lab whose files come from an image (`images`), so what `warden` promises holds for them.  Beside
 other hosts of a lab they have what people's containers have: their own files and packages, few rights of root, and an
@@ -7,24 +7,29 @@ sshd that listens.
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Sequence
 from dataclasses import replace
 
+from harness.hosts.provision import container
 from harness.hosts.provision.base import HostSpec, Missing
 from harness.hosts.provision.images import TOOL, Recipe
 from harness.hosts.provision.lab import TOOLS, LabProvisioner
+from harness.hosts.provision.rootless import PATH
 
 
 class ContainersProvisioner(LabProvisioner):
     """See `base.Provisioner`, and `base.Builds`."""
 
     scheme = "containers"
-    tools = (
-        *TOOLS,
-        Missing("podman", "the containers", "podman"),
-        Missing("crun", "the containers", "crun"),
-        TOOL,
-        Missing("nc", "the way to a container's login", "netcat-openbsd"),
-    )
+    tools: tuple[Missing, ...] = (*TOOLS, TOOL, Missing("nc", "the way to a container's login", "netcat-openbsd"))
+    engine: tuple[Missing, ...] = tuple(Missing(tool, "the containers", tool) for tool in ("podman", "crun"))
+    """What to install on a machine that has no engine at all."""
+
+    def missing(self) -> Sequence[Missing]:
+        """The programs that this machine lacks.  Any one engine will do."""
+        wanted = () if container.installed(PATH) else self.engine
+        return [*super().missing(), *(one for one in wanted if shutil.which(one.tool, path=PATH) is None)]
 
     def parse(self, text: str) -> HostSpec:
         """ "containers:5@trixie+zookeeper" is five hosts of Debian 13, which also have the package `zookeeper`."""

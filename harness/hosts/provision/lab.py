@@ -30,13 +30,15 @@ from typing import IO, Any
 
 import harness
 from harness import HarnessError, UsageError
-from harness.hosts.provision import lab_files, power, warden
+from harness.hosts.provision import container, lab_files, power, warden
 from harness.hosts.provision.base import HOSTS_MAX, Hosts, HostSpec, Missing, Outside, Standing, parse_count
 from harness.hosts.provision.rootless import PATH, as_root
 
 NETWORK = "10.42.0"
 UP_DEADLINE_S = 40.0
 DOWN_DEADLINE_S = 30.0
+PLACE, PREFIX = Path("/var/tmp"), "onethrone-lab-"
+"""Where labs are by default.  Not in /tmp, which may be in memory: a lab's files belong on a real disk."""
 
 _WARDEN = (sys.executable, "-P", "-s", "-S", "-m", warden.__name__)
 """The warden's program.  It finds the code that is running here, and takes nothing from the current folder."""
@@ -92,6 +94,9 @@ class Lab:
         if not 1 <= hosts <= HOSTS_MAX:
             raise UsageError(f"a lab of {hosts} hosts", remedy=f"Ask for 1 to {HOSTS_MAX}.")
         path = _choose(directory)
+        for other in PLACE.glob(f"{PREFIX}*"):
+            if warden.is_abandoned(str(other)):
+                _sweep(other)
         creator, ready_s = os.getpid() if ephemeral else 0, warden.MAKERS[scheme].READY_DEADLINE_S
         words = ["serve", str(path), str(hosts), NETWORK, str(creator), scheme, image]
         with tempfile.TemporaryFile() as complaints:
@@ -192,17 +197,18 @@ def end(directory: Path, warden_pid: int | None = None) -> None:
         while _is_warden(warden_pid, directory) and time.monotonic() < until:
             time.sleep(0.005)
     if (directory / "lab.json").exists():
-        # Files of a lab made without root belong to sub-ids, which only its user namespace may remove.
-        subprocess.run(
-            as_root(*_WARDEN, "sweep", str(directory)),
-            timeout=DOWN_DEADLINE_S,
-            check=False,
-            env=_ENVIRONMENT,
-        )
+        _sweep(directory)
     if (directory / "lab.json").exists():
         raise HarnessError(
             f"the lab in {directory} cannot be removed", remedy="Another user made it: end it as that user."
         )
+
+
+def _sweep(directory: Path) -> None:
+    # Files of a lab made without root belong to sub-ids, which only its user namespace may remove.
+    command = as_root(*_WARDEN, "sweep", str(directory))
+    with contextlib.suppress(subprocess.TimeoutExpired):  # its mark goes last, so the next sweep continues
+        subprocess.run(command, timeout=DOWN_DEADLINE_S, check=False, env=_ENVIRONMENT)
 
 
 class LabProvisioner:
@@ -321,8 +327,7 @@ def _is_warden(pid: int, directory: Path) -> bool:
 def _choose(directory: Path | str | None) -> Path:
     """A directory for the lab, that is not there yet, or is empty.  The warden makes it."""
     if directory is None:
-        # Not /tmp, which may be in memory: a lab's files belong on a real disk.
-        return Path("/var/tmp", f"onethrone-lab-{secrets.token_hex(6)}")
+        return PLACE / f"{PREFIX}{secrets.token_hex(6)}"
     path = Path(directory).resolve()
     if any(character.isspace() or character in ":,\"'%$\\" for character in str(path)):
         remedy = "Choose one without spaces, quotes, and the characters : , % $ \\"
@@ -363,6 +368,8 @@ def _hear(stdout: IO[bytes], word: str, complaints: IO[bytes], path: Path, deadl
 
 def _why_not(complaint: str) -> Exception:
     """What keeps this machine from making a lab, in words, with the remedy."""
+    if complaint.startswith(container.NO_ENGINE):
+        return UsageError(complaint, remedy="Install podman and crun, or use --hosts lab:5, which needs neither.")
     if os.geteuid() == 0:
         if "ermission" in complaint or "not permitted" in complaint:
             return UsageError(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import fcntl
 import os
+import signal
 import socket
 import struct
 import subprocess
@@ -19,6 +20,7 @@ CLONE_NEWNET = 0x40000000
 MS_NOSUID, MS_NODEV, MS_NOEXEC = 2, 4, 8
 MS_BIND, MS_REC, MS_PRIVATE = 4096, 16384, 1 << 18
 MNT_DETACH = 2
+PR_SET_PDEATHSIG = 1
 
 # mount_setattr(2), Linux 5.12; the C library of Debian 12 has no wrapper for it.  The number is the same everywhere.
 _SYS_MOUNT_SETATTR = 442
@@ -37,6 +39,10 @@ def _check(result: int, what: str) -> None:
 
 def unshare(flags: int, what: str) -> None:
     _check(_LIBC.unshare(flags), f"a new {what} namespace")
+
+
+def die_with_parent() -> None:
+    _check(_LIBC.prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL)), "prctl")
 
 
 def mount(source: str, target: str, kind: str | None, flags: int = 0, data: str | None = None) -> None:

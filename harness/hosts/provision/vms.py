@@ -16,6 +16,7 @@ class VmsProvisioner(ContainersProvisioner):
     """See `base.Provisioner`, and `base.Builds`."""
 
     scheme = "vms"
+    engine = ()
     tools = (
         *TOOLS,
         TOOL,

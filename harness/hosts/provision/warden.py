@@ -4,6 +4,7 @@ This module is run as a program of its own (`python -m harness.hosts.provision.w
 namespace where the caller is not root, and needs the standard library only.
 
     warden   outside of the lab's pid namespace; the only process that knows the hosts' pids as this machine sees them
+      sweeper  a shell in a session of its own, which waits for the warden's death
       keeper   pid 1 of the lab's pid namespace; owns the network namespace with the bridge
         n1       pid 1 of host n1: own net, mount, uts, ipc and pid namespaces; does nothing but adopt orphans
         n2 ...
@@ -15,8 +16,9 @@ Why nothing is left behind, however a lab ends:
   interfaces, rules and bridges are gone.
 - The warden watches its creator (an ephemeral lab) by a pidfd.  When the creator dies, even by SIGKILL, the warden
   kills the keeper and removes the lab's directory.
-- The keeper watches the warden by a pipe, whose other end nobody else holds.  When the warden dies, the keeper does the
-  warden's work.  Only when both are killed at once does a directory stay, which `onethrone lab down` removes.
+- When the warden dies, the kernel kills the keeper, and the sweeper removes the directory.
+- Only a process can remove files, so they stay if the sweeper dies too, as when the machine loses power.  A living lab
+  holds a lock on its directory.  The next lab removes the directories that nobody holds (`is_abandoned`).
 
 What a host is made of: `lab_host`, `container`, `machine`.
 """
@@ -24,6 +26,7 @@ What a host is made of: `lab_host`, `container`, `machine`.
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import json
 import os
 import select
@@ -31,6 +34,7 @@ import shutil
 import signal
 import socket
 import struct
+import subprocess
 import sys
 import time
 from typing import NoReturn, Protocol
@@ -57,6 +61,8 @@ MAKERS: dict[str, Maker] = {"lab": lab_host, "containers": container, "vms": mac
 FILES_DEADLINE_S = 30.0
 """How long the creator may take to write the hosts' files."""
 KEEPER_ENDS_S = 5.0
+LOCK_DEADLINE_S = 20.0
+"""Maximum seconds to wait for a dying lab, or for another sweep, to release the directory."""
 
 OWN_NAMES = (
     "hosts",
@@ -78,6 +84,13 @@ def sweep(directory: str) -> None:
     """Remove what a lab wrote into its directory, and the directory if nothing else is in it."""
     if not os.path.lexists(os.path.join(directory, "lab.json")):
         return
+    for _ in range(_SWEEPS_MAX):
+        try:
+            for cgroup in container.cgroups_of(directory):
+                os.rmdir(cgroup)
+            break
+        except OSError:  # its last processes are still dying
+            time.sleep(0.05)
     for name in OWN_NAMES:
         path = os.path.join(directory, name)
         for _ in range(_SWEEPS_MAX):
@@ -92,6 +105,49 @@ def sweep(directory: str) -> None:
         os.rmdir(directory)
 
 
+def sweep_when_dead(directory: str) -> None:
+    """Sweep the directory, unless a lab lives there: a new one may have taken the place of the dead one."""
+    with contextlib.suppress(OSError):
+        if os.path.samestat(os.fstat(_lock(directory, LOCK_DEADLINE_S)), os.stat(directory)):
+            sweep(directory)
+
+
+def is_abandoned(directory: str) -> bool:
+    """Whether this user's lab was to end with its creator, and has died.  A lock shows that in any namespace."""
+    with contextlib.suppress(OSError, ValueError):
+        if os.lstat(directory).st_uid == os.geteuid():
+            with open(os.path.join(directory, "lab.json"), encoding="utf-8") as mark:
+                if json.load(mark).get("ephemeral"):
+                    os.close(_lock(directory, 0))
+                    return True
+    return False
+
+
+def _lock(directory: str, within_s: float) -> int:
+    """A descriptor that holds the directory's lock.  Raises OSError."""
+    lock, until = os.open(directory, os.O_RDONLY | os.O_DIRECTORY), time.monotonic() + within_s
+    while True:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return lock
+        except BlockingIOError:
+            if time.monotonic() >= until:
+                os.close(lock)
+                raise
+        time.sleep(0.01)
+
+
+def _start_sweeper(directory: str, life: int) -> subprocess.Popen[bytes]:
+    """Its arguments are in its environment, so it survives a `pkill -f` of python, onethrone or the warden."""
+    return subprocess.Popen(
+        ["sh", "-c", 'read -r _; exec "$PROGRAM" -P -s -S -m "$MODULE" sweep "$LAB"'],
+        env=os.environ | {"PROGRAM": sys.executable, "MODULE": __spec__.name, "LAB": directory},
+        stdin=life,
+        stdout=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+
+
 # --- the keeper -----------------------------------------------------------------------------------------------------
 
 
@@ -99,6 +155,7 @@ def _keep(
     directory: str, hosts: int, network: str, report: socket.socket, life: int, maker: Maker, image: str
 ) -> NoReturn:
     try:
+        linux.die_with_parent()
         linux.unshare(linux.CLONE_NEWNET | linux.CLONE_NEWNS | linux.CLONE_NEWIPC, "network")
         linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
         maker.prepare(directory, image)
@@ -120,18 +177,11 @@ def _keep(
         linux.ip([f"link set n{number} master br0 up" for number in range(1, hosts + 1)])
         report.send(b"bridged")
     except BaseException as error:  # noqa: BLE001 - told to the warden, who ends the lab
-        report.send(f"failed bridge: {error}".encode())
+        report.send(f"failed {error}".encode())
     report.close()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     # Nothing is ever written to this pipe: it ends when the warden does.
     os.read(life, 1)
-    os.kill(-1, signal.SIGKILL)
-    with contextlib.suppress(ChildProcessError):
-        while True:
-            os.waitpid(-1, 0)
-    # What is mounted in the lab's directory would be in the way.
-    linux.detach(container.PODMAN)
-    sweep(directory)
     os._exit(1)
 
 
@@ -169,13 +219,14 @@ def _collect(reports: socket.socket, hosts: int, deadline_s: float, ends: select
     return pids
 
 
-def _begin(directory: str) -> None:
-    """Make the directory, or take an empty one, mark it as a lab's, and put standard error into its log."""
+def _begin(directory: str, mark: dict[str, object]) -> None:
+    """Make the directory, or take an empty one, lock it, mark it as a lab's, and put standard error into its log."""
     with contextlib.suppress(FileExistsError):
         os.mkdir(directory)
     if os.listdir(directory):
         raise _Failed(f"{directory} is not empty")
-    _write_mark(directory, {"warden": os.getpid()})
+    _lock(directory, LOCK_DEADLINE_S)
+    _write_mark(directory, mark)
     log = os.open(os.path.join(directory, "lab.log"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     os.dup2(log, 2)
     os.close(log)
@@ -201,6 +252,14 @@ def _wait_for_files(ends: select.poll) -> None:
     if ready != [0] or os.read(0, 16) != b"go\n":
         raise _Failed("the lab was ended before it was up")
     ends.unregister(0)
+
+
+def _leave_the_creator() -> None:
+    """Replace the creator's pipes, which hosts would inherit as standard input and output."""
+    null = os.open(os.devnull, os.O_RDWR)
+    os.dup2(null, 0)
+    os.dup2(null, 1)
+    os.close(null)
 
 
 def _end_keeper(keeper: int) -> None:
@@ -236,24 +295,22 @@ def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, i
     ends.register(terminated, select.POLLIN)
     os.chdir("/")
     out = os.dup(1)
+    mark: dict[str, object] = {"warden": os.getpid(), "ephemeral": creator != 0}
     try:
-        _begin(directory)
+        _begin(directory, mark)
     except (_Failed, OSError) as error:
         _say(out, error=str(error), taken=True)
         return 1
 
-    keeper = 0
+    life_read, life_write = os.pipe2(os.O_CLOEXEC)
+    keeper, sweeper = 0, _start_sweeper(directory, life_read)
     try:
         _say(out, watching=os.getpid())
         _wait_for_files(ends)
-        null = os.open(os.devnull, os.O_RDWR)
-        os.dup2(null, 0)
-        os.dup2(null, 1)
-        os.close(null)
+        _leave_the_creator()
 
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        life_read, life_write = os.pipe2(os.O_CLOEXEC)
         linux.unshare(linux.CLONE_NEWPID, "pid")
         keeper = os.fork()
         if keeper == 0:
@@ -267,9 +324,7 @@ def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, i
         ends.register(os.pidfd_open(keeper), select.POLLIN)
         pids = _collect(ours, hosts, MAKERS[scheme].READY_DEADLINE_S, ends)
         ours.close()
-        _write_mark(
-            directory, {"warden": os.getpid(), "creator": creator, "network": network, "hosts": pids, "scheme": scheme}
-        )
+        _write_mark(directory, mark | {"creator": creator, "network": network, "hosts": pids, "scheme": scheme})
         _say(out, hosts=pids)
         os.close(out)
         ends.poll()
@@ -280,12 +335,14 @@ def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, i
         if keeper > 0:
             _end_keeper(keeper)
         sweep(directory)
+        sweeper.kill()
+        sweeper.wait(LOCK_DEADLINE_S)
     return 0
 
 
 if __name__ == "__main__":
     if sys.argv[1] == "sweep":
-        sweep(sys.argv[2])
+        sweep_when_dead(sys.argv[2])
         sys.exit(0)
     _, _, lab_directory, host_count, lab_network, creator_pid, *made_of = sys.argv
     sys.exit(serve(lab_directory, int(host_count), lab_network, int(creator_pid), *made_of))
