@@ -44,10 +44,9 @@ check: $(STAMP)
 
 vms: $(STAMP) host-packages test-packages
 	@tools/require qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils
-	$(VENV)/bin/python -m pytest -m vms tests/lab/test_vms*.py $(PYTEST_ARGS)
+	$(VENV)/bin/python -m pytest -m vms tests/lab/test_vms*.py tests/lab/test_every_kind.py $(PYTEST_ARGS)
 
 attach: $(STAMP) host-packages test-packages
-	@tools/require runc:runc
 	$(VENV)/bin/python -m pytest -m attach tests/lab/test_attach.py tests/lab/test_attach_containers.py $(PYTEST_ARGS)
 
 bench: $(STAMP) host-packages test-packages compiled
@@ -97,7 +96,7 @@ host-packages:
 
 # A browser for the tests of pages, shells for those of completion, real ZooKeeper, etcd, NATS, Redis and RabbitMQ beside our server, a Python 3.9 as hosts may have, sudo for users without root, and what makes containers.
 test-packages:
-	@tools/require chromium:chromium javac:default-jdk-headless /usr/share/java/zookeeper.jar:zookeeper etcd:etcd-server nats-server:nats-server redis-server:redis-server redis-sentinel:redis-sentinel /usr/lib/rabbitmq:rabbitmq-server pypy3:pypy3 sudo:sudo ps:procps zsh:zsh fish:fish podman:podman crun:crun mmdebstrap:mmdebstrap nc:netcat-openbsd
+	@tools/require chromium:chromium javac:default-jdk-headless /usr/share/java/zookeeper.jar:zookeeper etcd:etcd-server nats-server:nats-server redis-server:redis-server redis-sentinel:redis-sentinel /usr/lib/rabbitmq:rabbitmq-server pypy3:pypy3 sudo:sudo ps:procps zsh:zsh fish:fish podman:podman crun:crun runc:runc mmdebstrap:mmdebstrap nc:netcat-openbsd
 
 clean:
 	rm -rf $(VENV) build .pytest_cache .mypy_cache .ruff_cache .hypothesis

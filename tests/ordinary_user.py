@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 UID = 4242
+BECOME = f"setpriv --reuid {UID} --regid {UID} --clear-groups --"
 
 
 def python() -> Path:
@@ -34,18 +35,22 @@ def own(directory: Path) -> None:
         os.chown(directory, UID, UID)
 
 
+def mounts(etc: Path, home: Path) -> list[str]:
+    """The commands that make the user exist in a mount namespace.  `etc` keeps that user's view of /etc."""
+    etc.mkdir(exist_ok=True)
+    for name, line in {"passwd": f"labuser:x:{UID}:{UID}::{home}:/bin/sh", "group": f"labuser:x:{UID}:"}.items():
+        (etc / name).write_text(Path("/etc", name).read_text() + line + "\n")
+    for name in ("subuid", "subgid"):
+        (etc / name).write_text("labuser:300000:65536\n")
+    return [f'touch /etc/{file.name} && mount --bind "{file}" /etc/{file.name}' for file in sorted(etc.iterdir())]
+
+
 def run(etc: Path, cwd: Path, argv: Sequence[str], timeout_s: float) -> subprocess.CompletedProcess[str]:
     """Run a program in `cwd` as the ordinary user.  `etc` keeps that user's view of /etc."""
     command = list(argv)
     if os.geteuid() == 0:
-        etc.mkdir(exist_ok=True)
-        for name, line in {"passwd": f"labuser:x:{UID}:{UID}::{cwd}:/bin/sh", "group": f"labuser:x:{UID}:"}.items():
-            (etc / name).write_text(Path("/etc", name).read_text() + line + "\n")
-        for name in ("subuid", "subgid"):
-            (etc / name).write_text("labuser:300000:65536\n")
-        mounts = [f'touch /etc/{file.name} && mount --bind "{file}" /etc/{file.name}' for file in sorted(etc.iterdir())]
-        become = f'exec setpriv --reuid {UID} --regid {UID} --clear-groups -- "$@"'
-        command = ["unshare", "--mount", "sh", "-ec", "\n".join([*mounts, become]), "sh", *argv]
+        script = "\n".join([*mounts(etc, cwd), f'exec {BECOME} "$@"'])
+        command = ["unshare", "--mount", "sh", "-ec", script, "sh", *argv]
     environment = {"PATH": os.environ["PATH"], "HOME": str(cwd), "LANG": "C.UTF-8"}
     return subprocess.run(
         command, cwd=cwd, env=environment, capture_output=True, text=True, timeout=timeout_s, check=False

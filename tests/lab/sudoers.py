@@ -12,6 +12,9 @@ from harness.hosts.ssh.remote import Remote
 USER = "someone"  # uid 4343
 RULE = f"{USER} ALL=(ALL) NOPASSWD: ALL"
 
+# A greeting with and without a newline, on both streams, and one more at the end of each command.
+NOISY = "echo Welcome to $HOSTNAME, last patched 2026-11-30; echo 7 >&2; trap 'echo bye' EXIT; printf '{\"ready\": 0}'"
+
 WITHOUT_SUDO = (
     "mkdir /home/someone/bin; ln -s /usr/bin/* /home/someone/bin/; rm /home/someone/bin/sudo; "
     "echo 'PATH=/home/someone/bin' > /home/someone/.bashrc"

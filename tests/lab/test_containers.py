@@ -1,50 +1,45 @@
-"""Containers as hosts: made of an image, with few rights, used by a user with sudo, and gone when they end."""
+"""What only containers have: an image, few rights, an engine.  Runs on them are in `test_every_kind`."""
 
 from __future__ import annotations
 
 import json
-import os
+import shutil
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from checker.history import read
 from harness import UsageError
 from harness.hosts.provision import registry
+from harness.hosts.provision.container import cgroups_of
 from harness.hosts.provision.images import Image, Recipe
 from harness.hosts.provision.lab import Lab
+from harness.hosts.provision.rootless import PATH
 from harness.hosts.ssh.remote import Remote
-from tests.lab.test_lab import as_a_user, isolated
-from tests.lab.test_run import faults, onethrone, run_of
+from tests.ending import until_it_ends
+from tests.lab.sandbox import NEEDS_ROOT, Sandbox, sandbox
+from tests.lab.test_lab import as_a_user, ssh
+from tests.lab.test_run import onethrone, until
 
-ROOT = Path(__file__).resolve().parents[2]
-HOSTS = ("n1", "n2", "n3")
-USER = """
-useradd --password '*' --create-home --shell /bin/bash someone
-echo 'someone ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/someone
-"""
+
+def image_of(recipe: Recipe) -> Path:
+    """`make test` has built the default one, if this machine reaches a mirror of Debian."""
+    try:
+        return recipe.folder()
+    except UsageError as error:
+        pytest.skip(f"hosts of the image {recipe.name} are not tested: {error}")
 
 
 @pytest.fixture(scope="module")
 def image() -> Path:
-    """`make test` has built it, if this machine reaches a mirror of Debian."""
-    try:
-        return Recipe().folder()
-    except UsageError as error:
-        pytest.skip(f"containers are not tested: {error}")
+    return image_of(Recipe())
 
 
 @pytest.fixture(scope="module")
 def lab(image: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """Three containers, with a user who may use sudo."""
     with Lab.up(3, tmp_path_factory.mktemp("containers") / "lab", scheme="containers", image=str(image)) as made:
-        for host in made.hosts:
-            with Remote(host, made.ssh_config) as remote:
-                remote.run(["sh", "-ec", USER])
         yield made
 
 
@@ -74,55 +69,47 @@ def test_an_image_that_hosts_use_cannot_be_removed(lab: Lab, image: Path) -> Non
     assert image.is_dir()
 
 
-@pytest.fixture(scope="module")
-def run(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A run on these hosts as somebody who has an ssh_config makes it, and no root."""
-    config = lab.directory.parent / "ssh_config"
-    config.write_text(lab.ssh_config.read_text().replace("User root", "User someone"))
-    results = tmp_path_factory.mktemp("results")
-    ended = onethrone(
-        "run", "-F", config, "--hosts", "n1,n2,n3", "--time-limit", "32", "--seed", "7", "--results", results
-    )
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    return run_of(results)
+def test_a_user_without_rights_is_refused_in_one_sentence_for_each_host(lab: Lab, tmp_path: Path) -> None:
+    for host in lab.hosts:
+        ssh(lab, host, "useradd --password '*' guest")
+    (tmp_path / "config").write_text(lab.ssh_config.read_text().replace("User root", "User guest"))
+    ended = onethrone("run", "-F", tmp_path / "config", "--hosts", "n1,n2,n3", "--results", tmp_path / "results")
+    assert ended.returncode == 254, ended.stderr
+    assert [line for line in ended.stderr.splitlines() if "n2:" in line] == [
+        'hosts: n2: neither root nor sudo without a password: sudo says "sudo: a password is required"'
+    ]
 
 
-def test_a_run_is_valid_under_verified_faults_of_many_kinds(run: Path) -> None:
-    verified = [op for op in faults(run / "history.jsonl", "ok") if op.value["evidence"]]
-    assert len({op.f for op in verified}) >= 5
-    refused = [op.value["error"] for op in read(run) if op.process == "nemesis" and "not permitted" in str(op.value)]
-    assert refused == [], "a container lacks no right"
+def broken(box: Sandbox, *programs: str) -> None:
+    """These programs fail in the sandbox, if this machine has them."""
+    for program in filter(None, (shutil.which(name, path=PATH) for name in programs)):
+        box.as_root(f"mount --bind /bin/false {program}")
 
 
-def test_logs_and_journals_come_from_containers_and_replay(run: Path) -> None:
-    for host in HOSTS:
-        for name in ("server.log", "events.jsonl", "journal.jsonl"):
-            assert (run / host / name).stat().st_size > 0, f"{host}/{name}"
-    ended = onethrone("replay", run, "--json")
-    assert json.loads(ended.stdout)["verdict_same"] is True, ended.stderr
+@NEEDS_ROOT
+@pytest.mark.skipif(not shutil.which("runc", path=PATH), reason="there is no runc; `make test` installs it")
+def test_another_runtime_is_found_by_trial_and_its_cgroups_go_when_the_warden_is_killed(image: Path) -> None:
+    with sandbox() as box:
+        broken(box, "crun")
+        folder = box.home / "hosts"
+        box.onethrone("hosts", "up", "--hosts", "containers:2", "--dir", folder)
+        assert box.as_root(f"ssh -F {folder}/ssh_config n2 hostname") == "n2\n"
+        assert cgroups_of(str(folder))
+        box.as_root(f"kill -9 {json.loads((folder / 'lab.json').read_text())['warden']}")
+        until(lambda: not folder.exists(), 60, "the hosts' folder is gone")
+        assert cgroups_of(str(folder)) == []
 
 
-@pytest.mark.parametrize("way", ["down", "kill the creator", "kill the warden", "kill the keeper"])
-def test_nothing_is_left_of_containers_however_they_end(image: Path, tmp_path: Path, way: str) -> None:
-    assert_nothing_is_left("containers", image, tmp_path, way)
-
-
-def assert_nothing_is_left(scheme: str, image: Path, tmp_path: Path, way: str, timeout_s: float = 240) -> None:
-    program = Path(__file__).with_name("traces.py")
-    script = f"mount -t sysfs none /sys; exec {sys.executable} {program} '{way}' {tmp_path}/at/lab {scheme} {image}"
-    (tmp_path / "at").mkdir()
-    done = subprocess.run(
-        isolated(["sh", "-c", script]),
-        capture_output=True,
-        text=True,
-        timeout=timeout_s,
-        check=False,
-        env=os.environ | {"PYTHONPATH": str(ROOT)},
-    )
-    assert done.returncode == 0, done.stderr
-    result = json.loads(done.stdout.splitlines()[-1])
-    assert result["during"]["processes"] > 4
-    assert result["left"] == {"processes": [], "mounts": [], "interfaces": [], "files": []}
+@NEEDS_ROOT
+def test_a_machine_where_every_trial_fails_is_refused_with_the_reasons(image: Path) -> None:
+    with sandbox() as box:
+        broken(box, "crun", "runc", "dockerd")
+        before = box.traces()
+        command = box.start_onethrone("hosts", "check", "--hosts", "containers:1")
+        _, said = until_it_ends(command, 240)
+        assert command.returncode == 254, said
+        assert said.startswith("onethrone: no container starts on this machine (podman with crun: ")
+        assert box.traces() == before
 
 
 WITHOUT_ROOT = """

@@ -16,6 +16,8 @@ import pytest
 from harness import UsageError
 from harness.hosts.provision import registry
 from harness.hosts.provision.lab import Lab, running
+from tests.lab.sandbox import NEEDS_ROOT, sandbox
+from tests.lab.test_run import until
 
 ROOT = Path(__file__).resolve().parents[2]
 DEADLINE_S = 120
@@ -308,7 +310,7 @@ def isolated(command: list[str]) -> list[str]:
         "kill the creator",
         "kill the warden",
         "kill the keeper",
-        "kill warden and keeper, then down",
+        "kill everything, then down",
         "kill the creator early",
     ],
 )
@@ -331,6 +333,23 @@ def test_nothing_is_left_of_a_lab_however_it_ends(tmp_path: Path, way: str) -> N
     if way != "kill the creator early":
         assert result["during"]["processes"] > 4
     assert result["left"] == {"processes": [], "mounts": [], "interfaces": [], "files": []}
+
+
+@NEEDS_ROOT
+def test_the_next_lab_removes_the_files_of_one_that_lost_every_process_and_no_others() -> None:
+    make = "from harness.hosts.provision.lab import Lab; print(Lab.up(1, ephemeral=%s).directory, flush=True); input()"
+    with sandbox() as box:
+
+        def up(ephemeral: bool) -> str:
+            # In the background, so that it is a child of the sandbox's own first process.
+            return box.as_root(f"(sleep 600 | {box.python} -c '{make % ephemeral}' &) 2>&1 | head -1").strip()
+
+        dead, kept = up(True), up(False)
+        box.as_root("kill -STOP -1; kill -KILL -1")
+        until(lambda: box.as_root(f"flock -n {dead} echo free || true") != "", 60, "its processes are dead")
+        assert {dead, kept} <= box.traces()
+        living = {up(True), up(True)}
+        assert {trace for trace in box.traces() if trace.startswith("/var/tmp/")} == {kept, *living}
 
 
 # --- without root -----------------------------------------------------------------------------------------------------
@@ -393,9 +412,8 @@ print(lab.directory.exists())
 """
 
 
-@pytest.mark.parametrize("before", [":", "mount -t tmpfs none /var/lib/misc"], ids=["plain", "a mount below /var/lib"])
-def test_a_lab_can_be_made_without_root(open_folder: Path, before: str) -> None:
-    done = as_a_user(open_folder, "labuser:300000:65536\n", UNPRIVILEGED, before)
+def test_a_lab_can_be_made_without_root_though_something_is_mounted_below_var_lib(open_folder: Path) -> None:
+    done = as_a_user(open_folder, "labuser:300000:65536\n", UNPRIVILEGED, "mount -t tmpfs none /var/lib/misc")
     assert done.stdout.splitlines() == [
         "['root', 'n1']",
         "['table', 'inet', 'trial']",

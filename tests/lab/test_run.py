@@ -231,28 +231,6 @@ def in_the_middle(lab: Lab, results: Path, lease_s: float) -> subprocess.Popen[s
     return controller
 
 
-def test_a_controller_that_is_killed_leaves_no_rule_no_stopped_process_and_a_history_to_read(
-    lab: Lab, tmp_path: Path
-) -> None:
-    lease_s = 5.0
-    controller = in_the_middle(lab, tmp_path / "results", lease_s)
-    controller.send_signal(signal.SIGKILL)
-    controller.communicate(timeout=30)
-
-    def healed() -> bool:
-        return not any(
-            "onethrone" in on_host(lab, host, "nft list tables") or stopped_processes(lab, host) for host in lab.hosts
-        )
-
-    # Well before a lease of the default length; how soon it is after this one, a benchmark judges.
-    until(healed, 25, "every host has healed itself")
-    until(lambda: not any(ours(lab, host) for host in lab.hosts), 60, "servers and injectors are gone")
-
-    ended = onethrone("check", tmp_path / "results" / "latest")
-    assert ended.returncode == 2, ended.stdout + ended.stderr
-    assert "cut off" in ended.stdout
-
-
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_judges_what_it_saw(
     lab: Lab, tmp_path: Path, number: signal.Signals
@@ -301,32 +279,6 @@ def test_a_bad_schedule_is_refused_before_anything_is_done_to_a_host(tmp_path: P
     assert ended.returncode == 254, ended.stderr
     assert "bad.json: this is not JSON" in ended.stderr
     assert not (tmp_path / "results").exists()
-
-
-def test_connections_that_are_cut_during_a_run_lose_no_event_and_change_no_verdict(lab: Lab, tmp_path: Path) -> None:
-    """Every SSH connection of a run is killed, on the hosts' side; the run ends as if nothing had been."""
-    controller = subprocess.Popen(
-        [*ONETHRONE, "run", "-F", str(lab.ssh_config), "--hosts", "n1,n2,n3", "--results", str(tmp_path / "results"),
-         "--schedule", str(SCHEDULES / "isolate-leader.json"), "--json"],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-    )  # fmt: skip
-    history = tmp_path / "results" / "current" / "history.jsonl"
-    until(lambda: history.exists() and bool(faults(history, "ok")), 60, "the fault is in force")
-    for host in lab.hosts:
-        # The last of these words kills the session that it came through.
-        subprocess.run(
-            ["ssh", "-F", lab.ssh_config, host, "pkill -KILL -f '^sshd: root'"],
-            capture_output=True, timeout=60, check=False,
-        )  # fmt: skip
-    output, progress = until_it_ends(controller, 120)
-    assert controller.returncode in (0, 2), output + progress
-    assert "there is a new channel" in (run_of(tmp_path / "results") / "controller.log").read_text()
-    last = list(read(run_of(tmp_path / "results")))[-1]
-    assert last.f == "end"
-    assert last.value["complete"], last.value
-    for host, stream in last.value["streams"].items():
-        assert stream["sent"] == stream["received"], host
-    assert not check(run_of(tmp_path / "results")).violations
 
 
 def test_a_disk_that_fills_up_ends_the_run_with_a_clear_error_and_clean_hosts(lab: Lab, tmp_path: Path) -> None:

@@ -1,11 +1,8 @@
-"""A run by a user with sudo, from `hosts check` to `replay`, and what sudo says when it refuses."""
+"""Logins of a user with sudo, and what sudo says when it refuses.  Such a user's runs: `test_every_kind`."""
 
 from __future__ import annotations
 
-import json
 import re
-import signal
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,13 +14,10 @@ from harness.hosts.provision.lab import Lab
 from harness.hosts.root import SUDO, SharedFolder
 from harness.hosts.ssh.remote import Remote
 from tests.lab import sudoers
-from tests.lab.sudoers import RULE, USER, give_user
-from tests.lab.test_run import ONETHRONE, SCHEDULES, faults, onethrone, ours, run_of, until
+from tests.lab.sudoers import NOISY, RULE, USER, give_user
+from tests.lab.test_run import onethrone
 
 HOSTS = ("n1", "n2", "n3")
-
-# A greeting with and without a newline, on both streams, and one more at the end of each command.
-NOISY = "echo Welcome to $HOSTNAME, last patched 2026-11-30; echo 7 >&2; trap 'echo bye' EXIT; printf '{\"ready\": 0}'"
 
 
 @pytest.fixture(scope="module")
@@ -48,16 +42,6 @@ def left_on(lab: Lab, host: str) -> dict[str, str]:
         }
         found = {what: remote.run(["sudo", "-n", "sh", "-c", f"{how} || true"]).text for what, how in look.items()}
     return {what: text for what, text in found.items() if text}
-
-
-@pytest.fixture(scope="module")
-def run(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of a run as the issue has it."""
-    results = tmp_path_factory.mktemp("results")
-    given = ("-F", lab.ssh_config, "--hosts", ",".join(HOSTS))
-    ended = onethrone("run", *given, "--time-limit", "32", "--seed", "7", "--results", results)
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    return run_of(results)
 
 
 def test_hosts_where_the_check_says_fine_to_a_user_with_sudo_can_be_used(lab: Lab) -> None:
@@ -117,53 +101,6 @@ def test_a_command_of_roots_ends_at_its_deadline_though_the_user_may_not_end_it(
         with pytest.raises(HostError):
             folder.run("sleep 4321")
         assert remote.run("ps -eo args= | grep '[s]leep 4321' || true").text == ""
-
-
-def test_a_run_by_a_user_with_sudo_is_valid(run: Path) -> None:
-    assert json.loads((run / "results.json").read_text())["valid"] is True
-    assert any(op.value["evidence"] for op in faults(run / "history.jsonl", "ok"))
-
-
-def test_its_logs_events_and_journals_are_fetched(run: Path) -> None:
-    for host in HOSTS:
-        for name in ("zoo.cfg", "server.log", "events.jsonl", "journal.jsonl"):
-            assert (run / host / name).stat().st_size > 0, f"{host}/{name}"
-    assert "could not be fetched" not in (run / "controller.log").read_text()
-
-
-def test_it_can_be_replayed_from_its_journals(run: Path) -> None:
-    ended = onethrone("replay", run, "--json")
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert json.loads(ended.stdout)["verdict_same"] is True
-
-
-def test_it_leaves_nothing_on_the_hosts(lab: Lab, run: Path) -> None:
-    assert run.exists()
-    for host in HOSTS:
-        assert left_on(lab, host) == {}, host
-
-
-def test_a_controller_that_is_killed_leaves_no_process_rule_or_shared_memory_of_roots(lab: Lab, tmp_path: Path) -> None:
-    controller = subprocess.Popen(
-        [*ONETHRONE, "run", "-F", str(lab.ssh_config), "--hosts", ",".join(HOSTS), "--results", str(tmp_path),
-         "--schedule", str(SCHEDULES / "hold.json"), "--lease", "5"],
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-    )  # fmt: skip
-    history = tmp_path / "current" / "history.jsonl"
-    try:
-        until(lambda: history.exists() and len(faults(history, "ok")) == 2, 120, "two faults are in force")
-        assert all(ours(lab, host) for host in HOSTS)
-    finally:
-        controller.send_signal(signal.SIGKILL)
-        controller.communicate(timeout=30)
-    until(lambda: not any(ours(lab, host) for host in HOSTS), 90, "servers and injectors are gone")
-    for host in HOSTS:
-        left = left_on(lab, host)
-        assert set(left) <= {"files"}, left
-        # The run's folder stays, for whoever wants to look into it; the user may remove it.
-        with Remote(host, lab.ssh_config) as remote:
-            remote.run("sudo -n rm -r /var/lib/onethrone/*")
-        assert left_on(lab, host) == {}
 
 
 # ---- hosts where it does not work ------------------------------------------------------------------------------------
