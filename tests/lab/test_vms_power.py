@@ -65,7 +65,8 @@ def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str
         f"{PLAN}{plan}[hosts]\nnames = {list(hosts.names)}\nssh_config = '{hosts.ssh_config}'\n"
         f"outside = {json.dumps(shlex.join(hosts.outside.command))}\n"
     )
-    over_s = faults[-1]["at_s"] + faults[-1]["for_s"] + 1
+    # The acts wait for a server only if it is down by then, and a slow machine takes its time to lose its power.
+    over_s = faults[-1]["at_s"] + faults[-1]["for_s"] + (25 if faults[-1]["kind"] == "power-cut" else 5)
     times = {"calm_s": 1, "majority_at_s": over_s, "everyone_at_s": over_s + act_s, "duration_s": over_s + 2 * act_s}
     named = [{"id": f"f{number}", **fault} for number, fault in enumerate(faults, 1)]
     (folder / "schedule.json").write_text(json.dumps({"schema": 2, "seed": 7, "servers": 3, **times, "faults": named}))
