@@ -64,6 +64,12 @@ def test_a_person_logs_in_with_plain_ssh_and_finds_a_host_of_its_own(lab: Lab) -
     assert lab.hosts == {"n1": "10.42.0.1", "n2": "10.42.0.2", "n3": "10.42.0.3"}
 
 
+def test_a_login_ends_when_its_sshd_is_stopped_and_then_killed(lab: Lab) -> None:
+    """Otherwise its ProxyCommand would stay for ever, and keep the host from ending."""
+    stopped = "until grep -q '^State:.T' /proc/$PPID/status; do sleep 0.02; done; sleep 0.2"
+    ssh(lab, "n3", f"kill -STOP $PPID; {stopped}; kill -KILL $PPID", check=False)
+
+
 def test_a_terminal_can_be_had(lab: Lab) -> None:
     done = subprocess.run(
         ["ssh", "-tt", "-F", str(lab.ssh_config), "n1", "tty"],

@@ -275,12 +275,12 @@ def _hosts(lab: Lab) -> Hosts:
 
 def _logged_in(lab: Lab) -> Iterator[int]:
     """The processes that have an SSH connection to a host of this lab: the parents of their ProxyCommands."""
-    ways_in = {str(pid).encode() for pid in lab.pids.values()}
+    ways_in = {lab_files.LOGIN.format(pid=pid).encode() for pid in lab.pids.values()}
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
             with contextlib.suppress(OSError):  # it has ended
                 words = (entry / "cmdline").read_bytes().split(b"\0")
-                if words[0].endswith(b"nsenter") and b"-t" in words and words[words.index(b"-t") + 1] in ways_in:
+                if ways_in.intersection(words):
                     yield _parent(entry)
 
 

@@ -44,15 +44,20 @@ Host {name}
   UserKnownHostsFile {directory}/known_hosts
   GlobalKnownHostsFile /dev/null
   StrictHostKeyChecking yes
-  ProxyCommand {nsenter} {user}-t {pid} {way_in}
+  ProxyCommand {nsenter} {user}-F -t {pid} {way_in}
 
 """
 
 
+LOGIN = "login-to-{pid}"
+"""The name of the shell that waits for a login to the host with this process.  nsenter must not wait itself: it stops
+when its child is stopped, and never goes on."""
+_WAITING = f"""/bin/sh -c '"$@"; exit' {LOGIN}"""
+
 _WAYS_IN = {
-    "lab": "-m -u -i -n -p -- {sshd} -i -f /etc/ssh/sshd_config -E /var/log/sshd.log",
-    "containers": "-n -p -- {nc} -N 127.0.0.1 22",
-    "vms": "-n -p -- {nc} -N {address} 22",
+    "lab": "-m -u -i -n -p -- {waiting} {sshd} -i -f /etc/ssh/sshd_config -E /var/log/sshd.log",
+    "containers": "-n -p -- {waiting} {nc} -N 127.0.0.1 22",
+    "vms": "-n -p -- {waiting} {nc} -N {address} 22",
 }
 """How a login gets from the host's process to its sshd.  The network between the hosts has a part in it for
 virtual machines only.  A container's own sshd listens, so a login has the rights of the container, and no others."""
@@ -136,7 +141,7 @@ def write_ssh_config(path: Path, hosts: Mapping[str, str], pids: Mapping[str, in
             nsenter=shutil.which("nsenter", path=PATH),
             user="" if os.geteuid() == 0 else "-U ",
             pid=pids[name],
-            way_in=_WAYS_IN[scheme].format(address=address, **tools),
+            way_in=_WAYS_IN[scheme].format(waiting=_WAITING.format(pid=pids[name]), address=address, **tools),
         )
         for name, address in hosts.items()
     )
