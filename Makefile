@@ -8,7 +8,7 @@
 #   make night   campaigns with places that fail in every way, RUNS runs: two hours
 #   make findings  the schedules of docs/findings.md, three times each: about 30 minutes
 #   make failover  measure the table of docs/failover.md, on a quiet machine: 80 minutes; goes on where it was
-#   make vms     virtual machines as hosts, with every kind of fault: allow an hour without KVM
+#   make vms     virtual machines as hosts, with every kind of fault: 40 minutes without KVM
 #   make attach  faults on ZooKeeper ensembles that systemd and podman run, and everything as it was after them: 12 minutes
 #   make bench   what is judged by time, as ratios
 #   make audit   known vulnerabilities of what requirements.lock installs; needs the internet
