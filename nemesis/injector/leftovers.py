@@ -14,6 +14,7 @@ import contextlib
 import glob
 import json
 import os
+import re
 import shutil
 import time
 from typing import Any, Dict, List, Optional
@@ -47,6 +48,8 @@ def clean(above: str, force: bool = False) -> Dict[str, Dict[str, str]]:
     for injector in sorted(glob.glob(glob.escape(above) + "/*/injector")):
         run = os.path.dirname(injector)
         name = os.path.basename(run)
+        if not _is_ours(name, injector):
+            continue
         try:
             state = _state(injector)
             if state is not None and _lives(state) and not force:
@@ -66,6 +69,12 @@ def clean(above: str, force: bool = False) -> Dict[str, Dict[str, str]]:
     if not found["live"] and _alone(REMOVE_S if found["gone"] else 0.0):
         _remove_strays(found)
     return found
+
+
+def _is_ours(name: str, injector: str) -> bool:
+    """Whether the folder has a run's name or our program.  Other people's folders may hold an `injector`, too."""
+    named = re.search(r"-\d{8}T\d{6}Z|^clean-[0-9a-f]{8}$", name)
+    return bool(named or glob.glob(glob.escape(injector) + "/onethrone-*"))
 
 
 def _may_be_needed(injector: str) -> bool:

@@ -19,6 +19,7 @@ from harness.plan.hosts import HostsPlan
 
 ROOT = Path(__file__).resolve().parents[2]
 RUNS = "/var/lib/onethrone"
+LOST, OLD, YOUNG = (f"{name}-20261225T120000Z" for name in ("lost", "old", "young"))
 NOTHING: dict[str, dict[str, str]] = {"gone": {}, "live": {}, "needed": {}, "stuck": {}}
 
 
@@ -56,8 +57,8 @@ def test_hosts_that_onethrone_made_need_no_consent(lab: Lab) -> None:
 
 
 def test_a_folder_whose_state_was_lost_with_the_power_can_be_removed(lab: Lab, host: Remote) -> None:
-    host.run(f"mkdir -p {RUNS}/lost/injector && touch {RUNS}/lost/injector/state.json")
-    assert cleaned(lab, "--force") == {"n1": NOTHING | {"gone": {"lost": ""}}}
+    host.run(f"mkdir -p {RUNS}/{LOST}/injector && touch {RUNS}/{LOST}/injector/state.json")
+    assert cleaned(lab, "--force") == {"n1": NOTHING | {"gone": {LOST: ""}}}
 
 
 def test_a_folder_goes_when_its_injector_and_guardian_were_killed_and_not_before(lab: Lab, host: Remote) -> None:
@@ -84,11 +85,11 @@ def test_a_run_that_is_at_work_ends_by_force_and_its_faults_with_it(lab: Lab, ho
 
 
 def test_a_folder_without_an_injector_is_left_to_its_run_while_it_is_young(lab: Lab, host: Remote) -> None:
-    host.run(f"mkdir -p {RUNS}/young/injector {RUNS}/old/injector {RUNS}/not-a-run")
-    host.run(f"touch -d '1 hour ago' {RUNS}/old/injector")
+    host.run(f"mkdir -p {RUNS}/{YOUNG}/injector {RUNS}/{OLD}/injector {RUNS}/not-a-run")
+    host.run(f"touch -d '1 hour ago' {RUNS}/{OLD}/injector")
     found = cleaned(lab)["n1"]
-    assert found == {**NOTHING, "gone": {"old": ""}, "needed": {"young": "it is less than 15 minutes old"}}
-    assert host.run(f"ls {RUNS}").text.split() == ["not-a-run", "young"]
+    assert found == {**NOTHING, "gone": {OLD: ""}, "needed": {YOUNG: "it is less than 15 minutes old"}}
+    assert host.run(f"ls {RUNS}").text.split() == ["not-a-run", YOUNG]
 
 
 HOLD = """
@@ -101,11 +102,11 @@ time.sleep(2.5)
 
 
 def test_rules_go_though_the_injector_that_was_ended_takes_a_moment_to_be_gone(lab: Lab, host: Remote) -> None:
-    host.run(f"mkdir -p {RUNS}/old/injector && touch -d '1 hour ago' {RUNS}/old/injector")
+    host.run(f"mkdir -p {RUNS}/{OLD}/injector && touch -d '1 hour ago' {RUNS}/{OLD}/injector")
     host.run("nft add table inet onethrone")
     dying = host.spawn(["python3", "-c", HOLD])
     assert dying.read_line(30) == b"held"
-    assert cleaned(lab)["n1"] == {**NOTHING, "gone": {"old": "", "table inet onethrone": ""}}
+    assert cleaned(lab)["n1"] == {**NOTHING, "gone": {OLD: "", "table inet onethrone": ""}}
 
 
 def test_a_host_that_cannot_be_cleaned_is_named_and_the_exit_code_says_so(lab: Lab) -> None:

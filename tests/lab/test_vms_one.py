@@ -25,7 +25,7 @@ from tests.lab.test_run import until
 
 pytestmark = [pytest.mark.vms, pytest.mark.timeout(900)]
 
-RUN = "/var/lib/onethrone/test"
+RUN = "/var/lib/onethrone/test-20261225T120000Z"
 DATA = f"{RUN}/data"
 LEFT = "ls -d /sys/block/dm-* /sys/block/loop*/loop; grep /dev/dm- /proc/mounts; find /var/lib/onethrone -name '*.disk'"
 """Prints each device, mount and file of ours."""

@@ -188,8 +188,11 @@ def end(directory: Path, warden_pid: int | None = None) -> None:
     if warden_pid is None:
         try:
             warden_pid = int(json.loads((directory / "lab.json").read_text())["warden"])
-        except (OSError, ValueError, KeyError):
+        except OSError:
             warden_pid = None
+        except (ValueError, KeyError, TypeError):
+            what = "its lab.json is not a lab's, so nothing was removed"
+            raise UsageError(what, where=str(directory), remedy="`onethrone hosts list` shows what is up.") from None
     if warden_pid is not None and _is_warden(warden_pid, directory):
         with contextlib.suppress(ProcessLookupError):
             os.kill(warden_pid, signal.SIGTERM)
@@ -328,7 +331,7 @@ def _choose(directory: Path | str | None) -> Path:
     """A directory for the lab, that is not there yet, or is empty.  The warden makes it."""
     if directory is None:
         return PLACE / f"{PREFIX}{secrets.token_hex(6)}"
-    path = Path(directory).resolve()
+    path = Path(os.path.realpath(directory))
     if any(character.isspace() or character in ":,\"'%$\\" for character in str(path)):
         remedy = "Choose one without spaces, quotes, and the characters : , % $ \\"
         raise UsageError("an OpenSSH config cannot name this directory", where=str(path), remedy=remedy)

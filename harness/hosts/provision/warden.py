@@ -33,6 +33,7 @@ import select
 import shutil
 import signal
 import socket
+import stat
 import struct
 import subprocess
 import sys
@@ -80,9 +81,12 @@ OWN_NAMES = (
 _SWEEPS_MAX = 100
 
 
-def sweep(directory: str) -> None:
-    """Remove what a lab wrote into its directory, and the directory if nothing else is in it."""
-    if not os.path.lexists(os.path.join(directory, "lab.json")):
+def sweep(directory: str, lock: int) -> None:
+    """Remove what a lab wrote into its directory, and the directory if nothing else is in it.
+
+    Files are removed through the `lock`: by now the path may lead to another lab, or wherever another user likes.
+    """
+    if not _holds(lock, "lab.json"):
         return
     for _ in range(_SWEEPS_MAX):
         try:
@@ -92,12 +96,11 @@ def sweep(directory: str) -> None:
         except OSError:  # its last processes are still dying
             time.sleep(0.05)
     for name in OWN_NAMES:
-        path = os.path.join(directory, name)
         for _ in range(_SWEEPS_MAX):
-            shutil.rmtree(path, ignore_errors=True)
+            shutil.rmtree(name, ignore_errors=True, dir_fd=lock)
             with contextlib.suppress(OSError):
-                os.unlink(path)
-            if not os.path.lexists(path):
+                os.unlink(name, dir_fd=lock)
+            if not _holds(lock, name):
                 break
             # A child of a creator that was killed (ssh-keygen) may still be writing.
             time.sleep(0.02)
@@ -105,16 +108,19 @@ def sweep(directory: str) -> None:
         os.rmdir(directory)
 
 
+def _holds(lock: int, name: str) -> bool:
+    return os.access(name, os.F_OK, dir_fd=lock)
+
+
 def sweep_when_dead(directory: str) -> None:
     """Sweep the directory, unless a lab lives there: a new one may have taken the place of the dead one."""
     with contextlib.suppress(OSError):
-        if os.path.samestat(os.fstat(_lock(directory, LOCK_DEADLINE_S)), os.stat(directory)):
-            sweep(directory)
+        sweep(directory, _lock(directory, LOCK_DEADLINE_S))
 
 
 def is_abandoned(directory: str) -> bool:
     """Whether this user's lab was to end with its creator, and has died.  A lock shows that in any namespace."""
-    with contextlib.suppress(OSError, ValueError):
+    with contextlib.suppress(OSError, ValueError, AttributeError):
         if os.lstat(directory).st_uid == os.geteuid():
             with open(os.path.join(directory, "lab.json"), encoding="utf-8") as mark:
                 if json.load(mark).get("ephemeral"):
@@ -125,7 +131,11 @@ def is_abandoned(directory: str) -> bool:
 
 def _lock(directory: str, within_s: float) -> int:
     """A descriptor that holds the directory's lock.  Raises OSError."""
-    lock, until = os.open(directory, os.O_RDONLY | os.O_DIRECTORY), time.monotonic() + within_s
+    lock, until = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW), time.monotonic() + within_s
+    found = os.fstat(lock)
+    if found.st_uid != os.geteuid() or found.st_mode & stat.S_IWOTH:  # an ssh_config there may run any command
+        os.close(lock)
+        raise PermissionError(f"another user may write to {directory}")
     while True:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -219,17 +229,18 @@ def _collect(reports: socket.socket, hosts: int, deadline_s: float, ends: select
     return pids
 
 
-def _begin(directory: str, mark: dict[str, object]) -> None:
-    """Make the directory, or take an empty one, lock it, mark it as a lab's, and put standard error into its log."""
+def _begin(directory: str, mark: dict[str, object]) -> int:
+    """Make the directory or take an empty one, mark it as a lab's, and log standard error there.  Returns its lock."""
     with contextlib.suppress(FileExistsError):
-        os.mkdir(directory)
+        os.mkdir(directory, 0o755)
     if os.listdir(directory):
         raise _Failed(f"{directory} is not empty")
-    _lock(directory, LOCK_DEADLINE_S)
+    lock = _lock(directory, LOCK_DEADLINE_S)
     _write_mark(directory, mark)
     log = os.open(os.path.join(directory, "lab.log"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     os.dup2(log, 2)
     os.close(log)
+    return lock
 
 
 def _write_mark(directory: str, facts: dict[str, object]) -> None:
@@ -266,7 +277,7 @@ def _end_keeper(keeper: int) -> None:
     """Kill the keeper, and with it all that is in the lab's pid namespace.
 
     The kernel ends it last, when each of them has been waited for.  A login's sshd is waited for by a process outside
-    (nsenter), and when that is gone by process 1 of the machine, which in a container may wait for nobody: hence the
+    (a shell), and when that is gone by process 1 of the machine, which in a container may wait for nobody: hence the
     bound.  What is left then is dead, and holds nothing.
     """
     os.kill(keeper, signal.SIGKILL)
@@ -297,7 +308,7 @@ def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, i
     out = os.dup(1)
     mark: dict[str, object] = {"warden": os.getpid(), "ephemeral": creator != 0}
     try:
-        _begin(directory, mark)
+        lock = _begin(directory, mark)
     except (_Failed, OSError) as error:
         _say(out, error=str(error), taken=True)
         return 1
@@ -334,7 +345,7 @@ def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, i
     finally:
         if keeper > 0:
             _end_keeper(keeper)
-        sweep(directory)
+        sweep(directory, lock)
         sweeper.kill()
         sweeper.wait(LOCK_DEADLINE_S)
     return 0
