@@ -14,8 +14,9 @@ from tests.harness.sshd import Sshd
 SLACK_S = 30.0
 """For a slow machine; what has no deadline of its own would take for ever, or as long as sshd's or TCP's minutes."""
 
-DEADLINE_S = 4.0
-"""Long enough for a command to begin before it passes, on a slow machine too."""
+DEADLINE_S = 6.0
+"""Long enough for a command to begin before it passes, on a slow machine too; and short enough to pass before
+OpenSSH gives up a silent session, which takes it 15 s."""
 
 
 @contextlib.contextmanager

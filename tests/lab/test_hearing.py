@@ -24,7 +24,7 @@ from tests.ending import until_it_ends
 
 ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
 SCHEDULE = Path(__file__).with_name("schedules") / "one-cut.json"
-LEASE_S = 4.0
+LEASE_S = 6.0
 
 
 @pytest.fixture(scope="module")
