@@ -142,7 +142,9 @@ class Retelling:
             self.record.operation(event[1], "invoke", "create", event[1], told.name)
         try:
             effects = self._start(told) if event[0] == START else self._tell(told, event)
-        except Exception as error:  # noqa: BLE001 - as in the agent
+        except Exception as error:
+            if told.server is not None:  # no promise is broken by that, but the search must not end as complete
+                raise HarnessError(step.wrong, remedy="Fix the core, and explore again.") from error
             told.number = step.after
             self._report(told, "stopped", {"how": "exit", "code": 1, "reason": f"{type(error).__name__}: {error}"})
             return

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from harness import HarnessError
 from harness.cli.onethrone import main
 from harness.explore import local, search
 from harness.explore.ensemble import Ensembles, ExplorationBounds, State, Way
@@ -169,6 +170,17 @@ def test_a_planted_bug_ends_as_an_ordinary_run_that_can_be_replayed(
         with pytest.raises(SystemExit) as ended:
             main([command, str(run)])
         assert ended.value.code == (1 if command == "check" else 0), capsys.readouterr()
+
+
+class Raises(Server):
+    def start_role(self) -> None:
+        raise KeyError("no role")
+
+
+def test_a_core_that_raises_ends_the_exploration_with_its_own_error() -> None:
+    exploration = Exploration(Ensembles(TWO, Raises))
+    with pytest.raises(HarnessError, match=r"the core of server \d failed: KeyError: 'no role'"):
+        exploration.run(lambda way: Retelling(exploration.ensembles, None).retell(way).valid is False, lambda: True)
 
 
 # ---- ends ------------------------------------------------------------------------------------------------------------
