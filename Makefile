@@ -10,6 +10,7 @@
 #   make failover  measure the table of docs/failover.md, on a quiet machine: 80 minutes; goes on where it was
 #   make vms     virtual machines as hosts, with every kind of fault: 40 minutes without KVM
 #   make attach  faults on ZooKeeper ensembles that systemd and podman run, and everything as it was after them: 12 minutes
+#   make search  guided search against random seeds, for docs/search-trials.md: four hours of a core; goes on where it was
 #   make bench   what is judged by time, as ratios
 #   make audit   known vulnerabilities of what requirements.lock installs; needs the internet
 
@@ -22,7 +23,7 @@ TESTERS ?= 2
 VENV := .venv
 STAMP := $(VENV)/.installed
 
-.PHONY: run test loaded check vms attach bench audit referee fuzz night findings failover compiled host-packages test-packages clean
+.PHONY: run test loaded check vms attach bench audit referee search fuzz night findings failover compiled host-packages test-packages clean
 
 run: $(STAMP) host-packages
 	$(VENV)/bin/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
@@ -61,6 +62,11 @@ SEEDS ?= 1000000
 
 referee: $(STAMP) compiled
 	$(VENV)/bin/python -m tests.checker --seeds $(SEEDS) --processes $$(nproc) --keep build/referee
+
+search: $(STAMP) compiled
+	$(VENV)/bin/python -m tests.benchmarks.search_trials
+	$(VENV)/bin/python -m tests.benchmarks.search_results
+	$(VENV)/bin/python -m harness.shrink.catalogue > docs/bugs.md
 
 CASES ?= 400000
 

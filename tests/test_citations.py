@@ -237,6 +237,8 @@ def test_the_table_of_a_packages_modules_is_true() -> None:
         for folder in ("node", "nemesis", "checker", "harness")
         for file in ROOT.joinpath(folder).rglob("__init__.py")
     }
-    listed = {folder / f"{name}.py" for folder, names in tables.items() for name in names}
+    listed = {folder / name for folder, names in tables.items() for name in names}
     assert len(listed) > 20
-    assert {file for file in listed if not file.exists()} == set()
+    assert {
+        path for path in listed if not (path.with_suffix(".py").exists() or (path / "__init__.py").exists())
+    } == set()

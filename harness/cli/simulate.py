@@ -21,22 +21,21 @@ from harness.cli.options import RESULTS, RunPath
 from harness.results import exits
 from harness.results import folder as folders
 from harness.results.explained import Explained
-from harness.simulator import ensembles
+from harness.results.rerun import rerun_command
+from harness.simulator import ensembles, summary
 from harness.simulator.branching import RunRecipe
-from harness.simulator.catalogue import SIZES, Found, find, search
+from harness.simulator.catalogue import SIZES, Found, find, planted, search
 from harness.simulator.knobs import Branch, draw_knobs
-from harness.simulator.progress import SeedsProgress, length
+from harness.simulator.progress import SeedsProgress
 from harness.simulator.simulated_run import SimulatedRun
 from harness.simulator.source_run import Given
 from harness.simulator.source_run import given as given_by
-from harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, wilson
+from harness.simulator.sweep import Sweep, SweepSpec, SweepTally, wilson
 from nemesis.schedule import SEED_MAX, ScheduleError
 from node import bugs
 
 KEPT_MAX = 10
 """Folders of failing seeds that a sweep keeps; the others are named, with the command that repeats them."""
-SHOWN_MAX = 20
-NEVER_SHOWN_MAX = 8
 
 
 @click.command("simulate")
@@ -70,6 +69,13 @@ NEVER_SHOWN_MAX = 8
     " --schedule names.",
 )
 @click.option(
+    "--search",
+    "how",
+    type=click.Choice(["random", "guided"]),
+    help="random: each seed is one run. guided: each seed is a search of 2,000 runs, which aims faults at rare"
+    " states. Default: random; guided when looking for a rare --bug.",
+)
+@click.option(
     "--branches",
     metavar="12.5:7,30:2",
     help="Switch to these random seeds at these times, to repeat a run that a search found.",
@@ -97,6 +103,7 @@ def simulate_command(
     time_limit: float | None,
     schedule: Path | None,
     bug: str | None,
+    how: str | None,
     branches: str | None,
     explain: bool,
     jobs: int | None,
@@ -112,6 +119,7 @@ def simulate_command(
       onethrone simulate --seed 7
       onethrone simulate --seeds 0:1000
       onethrone simulate --until 10m
+      onethrone simulate --until 10m --search guided
       onethrone simulate --schedule results/latest --seeds 0:200
       onethrone simulate --bug half-quorum
       onethrone simulate --bug half-quorum --seeds 0:100
@@ -119,6 +127,9 @@ def simulate_command(
     """
     many = seeds is not None or until is not None
     _check_alone(seed, many, branches)
+    guided = None if how is None else how == "guided"
+    if guided:
+        _check_guided({"--schedule": schedule, "--time-limit": time_limit, "--seed": seed})
     schedule = folders.meant(schedule) if schedule is not None else None  # the first run that is kept moves `latest`
     given = given_by(schedule) if schedule is not None else Given()
     if seed is None and not many:
@@ -137,6 +148,7 @@ def simulate_command(
         given.schedule,
         given.bug if bug is None else "" if bug == "none" else bug,
         settings,
+        bool(guided),
     )
     ensembles.check(spec.servers, settings)
     if spec.bug and spec.bug != "all" and spec.bug not in bugs.names():
@@ -149,13 +161,15 @@ def simulate_command(
     keeper = _Keeper(spec, given, results, name, schedule, ensembles.branches(branches or ""), workers * explain)
     try:
         if seed is not None:
-            return _one(keeper, seed, as_json)
+            return _one(keeper, keeper.recipe(seed), as_json)
         progress = SeedsProgress(quiet)
         sizes = (spec.servers,) if servers or given.schedule or settings != given.settings else SIZES
         if spec.bug and spec.bug != "all" and not (many or scheduler):
+            keeper.spec = planted(spec, spec.bug, guided)
             return _one_bug(keeper, sizes, progress, as_json)
         if spec.bug == "all":
-            found = search(spec, range(SEED_MAX) if seeds is None else _seeds(seeds), workers, progress.say, sizes)
+            numbers = range(SEED_MAX) if seeds is None else _seeds(seeds)
+            found = search(spec, numbers, workers, progress.say, sizes, guided)
             click.echo(json.dumps(found.to_json()) if as_json else found.summary)
             return exits.of(found.valid)
         return _many(keeper, given, seeds, until, workers, scheduler or "", progress, as_json)
@@ -171,29 +185,35 @@ def _check_alone(seed: int | None, many: bool, branches: str | None) -> None:
         raise UsageError("--branches belong to the run of one seed", remedy="Give that --seed, too.")
 
 
+def _check_guided(options: dict[str, object]) -> None:
+    """Whether none of these options was given, which say what a run is like."""
+    for option, value in options.items():
+        if value is not None:
+            remedy = f"Give --seeds {value}:{int(str(value)) + 1}." if option == "--seed" else f"Leave out {option}."
+            raise UsageError(f"{option} does not go with --search guided, which makes its own runs", remedy=remedy)
+
+
 def _one_bug(keeper: _Keeper, sizes: Sequence[int], progress: SeedsProgress, as_json: bool) -> int:
     """Looks for one bug, and keeps the run that shows it."""
     keeper.check_place()
     found = find(keeper.spec, range(SEED_MAX), sizes)
-    if found.seed is None:
+    if found.recipe is None:
         text = f"{found.bug} broke no {found.promise} in {counted(found.runs, 'run')}, {found.took_s:.1f} s of a core"
         click.echo(json.dumps(Found((found,)).to_json()) if as_json else text)
         return exits.of("unknown")
-    progress.say(
-        f"seed {found.seed} of {found.servers} servers, {counted(found.runs, 'run')}, {found.took_s:.2f} s of a core"
-    )
+    progress.say(f"{found.in_words} of a core")
     keeper.spec = keeper.spec._replace(servers=found.servers)
-    return _one(keeper, found.seed, as_json)
+    return _one(keeper, found.recipe if found.guided else keeper.recipe(found.recipe.seed), as_json)
 
 
 # ---- one seed --------------------------------------------------------------------------------------------------------
 
 
-def _one(keeper: _Keeper, seed: int, as_json: bool) -> int:
-    began = time.monotonic()
-    run, folder = keeper.keep(seed)
+def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
+    began, seed = time.monotonic(), recipe.seed
+    run, folder = keeper.keep(recipe)
     wall_s = time.monotonic() - began
-    explained = keeper.explain(run, folder)
+    explained = keeper.explain(recipe, run, folder)
     if as_json:
         result = {
             "valid": run.valid,
@@ -206,7 +226,7 @@ def _one(keeper: _Keeper, seed: int, as_json: bool) -> int:
             "simulated_s": round(run.seconds, 3),
             "wall_s": round(wall_s, 3),
             "reached": run.reached,
-            "repeat": keeper.command(seed),
+            "repeat": keeper.command(seed, folder),
         } | ({"explained": msgspec.to_builtins(explained)} if explained else {})
         click.echo(json.dumps(result))
     else:
@@ -217,7 +237,7 @@ def _one(keeper: _Keeper, seed: int, as_json: bool) -> int:
             click.echo(line)
         click.echo(f"{run.seconds:.1f} simulated seconds, {counted(run.messages, 'message')}, in {wall_s:.2f} s")
         click.echo(folder / "report.html")
-        click.echo(f"again: {keeper.command(seed)}")
+        click.echo(f"again: {keeper.command(seed, folder)}")
     return exits.of(run.valid)
 
 
@@ -247,38 +267,43 @@ class _Keeper:
         """Raises UsageError where nothing could be kept, before anything is run."""
         folders.check_place(self._results)
 
-    def keep(self, seed: int) -> tuple[SimulatedRun, Path]:
+    def keep(self, recipe: RunRecipe) -> tuple[SimulatedRun, Path]:
         folder = folders.create(self._results, self._name)
         folder.begin()
         try:
-            run = self._recipe(seed).run(keep=folder.path)
+            run = recipe.run(keep=folder.path)
         except OSError as error:
             raise HarnessError(f"{folder.path}: the run cannot be kept: {error.strerror or error}") from None
         finally:
             folder.end()
         return run, folder.path
 
-    def _recipe(self, seed: int) -> RunRecipe:
+    def recipe(self, seed: int) -> RunRecipe:
         spec = self.spec
         knobs = self._given.knobs_of(seed)
         if self._branches:
             knobs = msgspec.structs.replace(knobs or draw_knobs(seed), branches=self._branches)
         return RunRecipe(seed, spec.servers, spec.schedule, spec.bug, spec.settings, knobs)
 
-    def explain(self, run: SimulatedRun, folder: Path) -> Explained | None:
+    def explain(self, recipe: RunRecipe, run: SimulatedRun, folder: Path) -> Explained | None:
         """Why a kept run failed; None: it did not, or nobody wants to know."""
         if run.valid is not False or not self._explaining:
             return None
         from harness.simulator.explain import explain_if_possible
 
         say = partial(click.echo, err=True)
-        return explain_if_possible(self._recipe(run.seed), run, folder, self._explaining, say)
+        return explain_if_possible(recipe, run, folder, self._explaining, say)
 
-    def command(self, seed: int) -> str:
+    def command(self, seed: int, folder: Path | None) -> str:
+        """What repeats the seed.  A run that a guided search found is repeated from its folder, if it has one."""
         from harness.simulator.repeat import command
 
         spec, given, path = self.spec, self._given, self._schedule_path
-        return command(seed, spec.servers, spec.bug, spec.settings, path, given.settings, given.bug, self._branches)
+        if spec.guided and folder is not None:
+            return rerun_command(folder)
+        return command(
+            seed, spec.servers, spec.bug, spec.settings, path, given.settings, given.bug, self._branches, spec.guided
+        )
 
 
 # ---- many seeds ------------------------------------------------------------------------------------------------------
@@ -296,7 +321,7 @@ def _many(
 ) -> int:
     until_s = float("inf") if until is None else until
     if seeds is None:
-        seeds = "0:100" if until is None else "0:"
+        seeds = "0:" if until is not None else "0:8" if keeper.spec.guided else "0:100"
     numbers = _seeds(seeds)
     if isinstance(numbers, _Endless) and until is None:
         raise UsageError(f"--seeds {seeds} has no end", remedy="Give --seeds A:B, or how long with --until.")
@@ -311,7 +336,7 @@ def _many(
         progress.end()
     kept = _keep_failing(keeper, tally)
     result = _result(keeper, given, tally, kept, workers)
-    click.echo(json.dumps(result) if as_json else _in_words(result))
+    click.echo(json.dumps(result) if as_json else summary.in_words(result))
     return exits.of(tally.valid)
 
 
@@ -320,13 +345,14 @@ def _keep_failing(keeper: _Keeper, tally: SweepTally) -> dict[int, Path]:
     kept: dict[int, Path] = {}
     tally.failing.sort(key=lambda ended: (ended.valid is not False, ended.seed))
     for ended in [ended for ended in tally.failing if ended.seconds][:KEPT_MAX]:
+        recipe = ended.recipe or keeper.recipe(ended.seed)
         try:
-            run, folder = keeper.keep(ended.seed)
+            run, folder = keeper.keep(recipe)
         except (HarnessError, UsageError) as error:  # what was counted is worth more than a folder
             tally.troubles.append(f"seed {ended.seed} could not be kept: {error}")
             break
         if not kept:  # one explanation takes as long as a hundred seeds
-            keeper.explain(run, folder)
+            keeper.explain(recipe, run, folder)
         kept[ended.seed] = folder
         if run.verdict.summary != ended.summary:
             tally.troubles.append(
@@ -351,8 +377,9 @@ def _result(keeper: _Keeper, given: Given, tally: SweepTally, kept: dict[int, Pa
         }
     return {
         "valid": tally.valid,
-        "summary": _summary(tally),
+        "summary": summary.summary(tally),
         "seeds": runs,
+        "runs": tally.simulations,
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
         "broken": dict(sorted(tally.broken.items())),
         "failing": [
@@ -363,7 +390,7 @@ def _result(keeper: _Keeper, given: Given, tally: SweepTally, kept: dict[int, Pa
                 "summary": ended.summary,
                 "failures": list(ended.failures),
                 "run": str(kept[ended.seed]) if ended.seed in kept else None,
-                "repeat": keeper.command(ended.seed),
+                "repeat": keeper.command(ended.seed, kept.get(ended.seed)),
             }
             for ended in tally.failing
         ],
@@ -382,65 +409,6 @@ def _result(keeper: _Keeper, given: Given, tally: SweepTally, kept: dict[int, Pa
         "simulated_s_per_s": round(tally.seconds / tally.wall_s, 1) if tally.wall_s else None,
         "simulated_s_per_core_s": round(tally.seconds / tally.core_s, 1) if tally.core_s else None,
     }
-
-
-def _summary(tally: SweepTally) -> str:
-    seen = f"{counted(tally.runs, 'seed')}, {length(tally.seconds)} of simulated time"
-    if tally.valid is False:
-        promises = ", ".join(f"{promise} in {count}" for promise, count in sorted(tally.broken.items()))
-        return f"Invalid: {tally.counts[False]} of {seen}: {promises}."
-    if tally.valid == "unknown":
-        reasons = [*tally.troubles]
-        if tally.counts["unknown"]:
-            first = next((ended for ended in tally.failing), None)
-            why = f" (seed {first.seed}: {first.summary.strip().splitlines()[-1]})" if first else ""
-            reasons.append(f"{counted(tally.counts['unknown'], 'run is', 'runs are')} unknown{why}")
-        return f"Unknown: {'; '.join(reasons) or 'nothing was run'} ({seen})."
-    return f"Valid: {seen}, and every promise was kept."
-
-
-def _in_words(result: dict[str, Any]) -> str:
-    lines = [result["summary"]]
-    if result["valid"] is False:  # otherwise the summary says them
-        lines += [f"besides: {trouble}" for trouble in result["troubles"]]
-    if not result["seeds"]:  # there is nothing to tell of
-        return "\n".join(lines)
-    for promise, share in result["again"].items():
-        low, high = share["interval_95"]
-        lines.append(
-            f"{promise} broke in {share['runs']} of {counted(share['of'], 'run')}: {100 * (share['share'] or 0):.1f} % "
-            f"(95 % interval {100 * low:.1f} to {100 * high:.1f} %)"
-        )
-    if result["canary"]["runs"]:
-        of = counted(result["canary"]["runs"], "run")
-        lines.append(f"canary: a planted bug was found in {result['canary']['found']} of {of}")
-    reached, never = len(result["reached"]), result["never_reached"]
-    lines.append(f"marks: {counted(reached, 'rare branch', 'rare branches')} reached" + _never(never))
-    lines.append(
-        f"{result['seeds_per_s']} seeds/s, {result['simulated_s_per_s']} simulated seconds a second on "
-        f"{counted(result['workers'], 'worker')} ({result['simulated_s_per_core_s']} on one core), {result['wall_s']} s"
-    )
-    if result["deaths_of_workers"]:
-        lost = counted(result["deaths_of_workers"], "batch lost its worker", "batches lost their worker")
-        lines.append(f"run again: {lost}")
-    more = result["counts"].get("false", 0) + result["counts"].get("unknown", 0) - len(result["failing"][:SHOWN_MAX])
-    if more > 0:
-        lines.append(f"{more} more than these failed (--json names the first {LISTED_MAX}):")
-    for failing in result["failing"][:SHOWN_MAX]:
-        lines.append(f"  seed {failing['seed']}: {failing['summary'].strip().splitlines()[0]}")
-        lines += [f"    {failure.strip().splitlines()[-1]}" for failure in failing["failures"]]
-        if failing["run"]:
-            lines.append(f"    kept:  {failing['run']}")
-        lines.append(f"    again: {failing['repeat']}")
-    return "\n".join(lines)
-
-
-def _never(marks: Sequence[str]) -> str:
-    if not marks:
-        return ", all"
-    names = ", ".join(marks[:NEVER_SHOWN_MAX])
-    more = f" and {len(marks) - NEVER_SHOWN_MAX} more (--json names them)" if len(marks) > NEVER_SHOWN_MAX else ""
-    return f"; never: {names}{more}"
 
 
 # ---- what is given ---------------------------------------------------------------------------------------------------

@@ -33,8 +33,7 @@ def draw(
 
     `abilities` are those of every host, `kinds` those to draw from (empty is the usual ones that hosts can do),
     `cannot` kinds that make no sense for the system, `events` those that it reports, for which some faults wait
-    (`triggers`).  Each of the two acts at the end is a third longer than the bound of `convergence`: a shorter one
-    could prove nothing.  Raises ScheduleError.
+    (`triggers`).  Raises ScheduleError.
     """
     about = msgspec.convert(run, vocabulary.RunOp)
     if cannot:
@@ -46,7 +45,7 @@ def draw(
         abilities=abilities,
         kinds=kinds,
         detect_s=detect_s,
-        act_s=round(4 / 3 * bound_ns(about) / 1e9, 3),
+        act_s=act_s(run),
         spared=about.quorums().spared(),
         settle_s=storm.SETTLE_S + boot_s,
         restart_s=restart_s,
@@ -54,6 +53,11 @@ def draw(
         triggers=triggers,
         events=tuple(events),
     )
+
+
+def act_s(run: Mapping[str, Any]) -> float:
+    """The length of an act at the end: a third longer than the bound of `convergence`, or it could prove nothing."""
+    return round(4 / 3 * bound_ns(msgspec.convert(run, vocabulary.RunOp)) / 1e9, 3)
 
 
 def check_events(schedule: Schedule, events: Collection[str], where: str) -> None:

@@ -5,7 +5,7 @@
       {"id": "f4", ...}
      ]}}
 
-`settings` and `knobs` hold what is not ordinary.  Beside these a file may say what was measured (`found`).
+`settings` and `knobs` hold what is not ordinary.
 """
 
 from __future__ import annotations
@@ -36,8 +36,6 @@ class Kept(msgspec.Struct, frozen=True):
     settings: SimulatorSettings
     knobs: Knobs
     schedule: Schedule
-    found: dict[str, Any] = {}
-    """How the bug was found: {"runs": how many seeds it took, "core_s": seconds of one core}."""
 
     def run(self, bug: str | None = None, keep: Path | None = None) -> SimulatedRun:
         """The run, once more; `bug` in place of its own ("" is the correct server).  KeyError: there is no such bug."""
@@ -55,7 +53,6 @@ class Kept(msgspec.Struct, frozen=True):
         head: dict[str, Any] = {
             name: getattr(self, name) for name in ("bug", "promise", "seed", "servers") if name != "bug" or self.bug
         }
-        head |= {"found": self.found} if self.found else {}
         head |= {"settings": _unusual(self.settings), "knobs": _unusual(self.knobs)}
         return f'{json.dumps(head)[:-1]},\n "schedule": {self.schedule.to_json().strip()}}}\n'
 

@@ -1,6 +1,6 @@
 """The smallest known failing case of every planted bug, as files, and the page that is made of them.
 
-    python -m harness.shrink.catalogue > docs/bugs.md             the page, from the code and tests/bugs
+    python -m harness.shrink.catalogue > docs/bugs.md             the page, from the code, tests/bugs and the trials
     python -m harness.shrink.catalogue --keep NAME ...            find, shrink and keep these bugs anew; `all`: each
     python -m harness.shrink.catalogue --keep all --missing       those of which no case is kept
     python -m harness.shrink.catalogue --smaller NAME ...         go on shrinking what is kept
@@ -17,9 +17,6 @@ import itertools
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
-
-import msgspec
 
 from checker.counted import counted
 from harness import UsageError
@@ -27,8 +24,8 @@ from harness.shrink import case_file as cases
 from harness.shrink.case_file import Kept
 from harness.shrink.run import smallest
 from harness.shrink.search import Case, size
-from harness.simulator.catalogue import find
-from harness.simulator.run import simulate
+from harness.simulator import trials
+from harness.simulator.catalogue import find, planted
 from harness.simulator.source_run import Given
 from harness.simulator.sweep import SweepSpec
 from node import bugs
@@ -40,14 +37,13 @@ RUNS_MAX = 130
 
 def keep(name: str, folder: Path, say: Callable[[str], None]) -> bool:
     """Finds the bug, shrinks it and writes its file, if that is not smaller already; False: it was not found."""
-    found = find(SweepSpec(bug=name), itertools.count())
-    if found.seed is None:
+    found = find(planted(SweepSpec(), name), itertools.count())
+    if found.recipe is None:
         say(f"{name}: NOT FOUND in {counted(found.runs, 'run')}, {found.took_s:.1f} s of a core")
         return False
-    run = simulate(found.seed, servers=found.servers, bug=name)
+    run = found.recipe.run()
     was = Given(run.schedule, run.seed, run.servers, bug=name, broken=(found.promise,), knobs=run.knobs)
-    measured = {"seeds": found.runs, "core_s": round(found.took_s, 2)}
-    say(f"{name}: {counted(found.runs, 'seed')}, {found.took_s:.1f} s of a core; " + _shrunk(was, measured, folder))
+    say(f"{name}: {counted(found.runs, 'run')}, {found.took_s:.1f} s of a core; " + _shrunk(was, folder))
     return True
 
 
@@ -56,14 +52,14 @@ def make_smaller(name: str, folder: Path, say: Callable[[str], None]) -> bool:
     old = cases.load(folder / f"{name}.json")
     was = Given(old.schedule, old.seed, old.servers, old.settings, name, (old.promise,), old.knobs)
     try:
-        say(f"{name}: " + _shrunk(was, old.found, folder))
+        say(f"{name}: " + _shrunk(was, folder))
     except UsageError as error:
         say(f"{name}: {error}")
         return False
     return True
 
 
-def _shrunk(was: Given, found: dict[str, Any], folder: Path) -> str:
+def _shrunk(was: Given, folder: Path) -> str:
     """Shrinks it, and writes what is the smallest now; in words."""
     assert was.schedule is not None
     file = folder / f"{was.bug}.json"
@@ -74,7 +70,7 @@ def _shrunk(was: Given, found: dict[str, Any], folder: Path) -> str:
         old = cases.load(file)
         if old.promise in old.run().broken and not old.run("").broken and _size(old) <= _size(new):
             new, word = old, f"{word}: the kept case has {len(old.schedule.faults)}"
-    file.write_text(msgspec.structs.replace(new, found=found).to_json(), encoding="utf-8")
+    file.write_text(new.to_json(), encoding="utf-8")
     return word
 
 
@@ -82,8 +78,9 @@ def _size(case: Kept) -> tuple[int, ...]:
     return size(Case(case.schedule, (case.seed,), case.knobs))
 
 
-def page(folder: Path) -> str:
+def page(folder: Path, of_trials: Path) -> str:
     """`docs/bugs.md`."""
+    tried = trials.read(of_trials)
     lines = [
         "# Planted bugs",
         "",
@@ -93,28 +90,34 @@ def page(folder: Path) -> str:
         "with `onethrone simulate --bug NAME`, or on hosts with `onethrone run --bug NAME`. Each is a file in",
         "`node/bugs` that overrides as little of the server as it can.",
         "",
-        "*Seeds* and *seconds* are what `onethrone simulate --bug NAME` needed to break the promise, with default",
-        "settings; the seconds are those of one core, on the machine on which the case was kept. Seeds have five",
-        "servers and three in turn. *Faults* and *servers* describe the smallest known case,",
-        "`tests/bugs/NAME.json`: with the bug, it breaks the promise; with the correct server, it breaks none.",
-        "`python -m harness.shrink.catalogue --keep NAME` measures again, and keeps the case if it is smaller than",
-        "the one before.",
+        "The figures come from the [trials of the two searches](search-trials.md) (`make search`). *Density* is the",
+        "number of random seeds in 1,000 that break the promise; seeds have five servers and three in turn.",
+        "*Random* and *guided* are the median seconds of one core until the bug is found. *Reproduced* is the last",
+        "day on which a trial found it. A bug marked *rare* needs [guided search](search.md#guided-search).",
         "",
-        "| bug | what is wrong | known from | promise | seeds | seconds | faults | servers |",
-        "|---|---|---|---|---|---|---|---|",
+        "*Faults* and *servers* describe the smallest known case, `tests/bugs/NAME.json`: with the bug, it breaks the",
+        "promise; with the correct server, it breaks none. CI runs every case.",
+        "`python -m harness.shrink.catalogue --keep NAME` searches again, and keeps the case if it is smaller.",
+        "",
+        "| bug | what is wrong | known from | promise | density | random | guided | reproduced | faults | servers |",
+        "|---|---|---|---|---|---|---|---|---|---|",
     ]
     for name in bugs.names():
         bug = bugs.about(name)
-        origin = "; ".join(bug.origin)
-        lines.append(f"| `{name}` | {bug.what} | {origin} | `{bug.promise}` | {_figures(folder / f'{name}.json')} |")
+        random, guided = (tried.get((name, arm), []) for arm in (trials.RANDOM, trials.GUIDED))
+        cells = [f"`{name}`{' (rare)' if bug.rare else ''}", bug.what, "; ".join(bug.origin), f"`{bug.promise}`"]
+        cells += [trials.density_in_words(random), trials.median_in_words(random), trials.median_in_words(guided)]
+        cells += [max((one.date for one in random + guided if one.found), default="-"), _figures(folder, name)]
+        lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines) + "\n"
 
 
-def _figures(file: Path) -> str:
+def _figures(folder: Path, name: str) -> str:
+    file = folder / f"{name}.json"
     if not file.exists():
-        return "- | - | - | -"
+        return "- | -"
     case = cases.load(file)
-    return f"{case.found['seeds']} | {case.found['core_s']:g} | {len(case.schedule.faults)} | {case.servers}"
+    return f"{len(case.schedule.faults)} | {case.servers}"
 
 
 def main() -> int:
@@ -125,7 +128,7 @@ def main() -> int:
     parser.add_argument("--smaller", nargs="+", metavar="NAME", default=[], choices=names, help="shrink further")
     arguments = parser.parse_args()
     if not arguments.keep and not arguments.smaller:
-        print(page(KEPT), end="")
+        print(page(KEPT, trials.FILE), end="")
         return 0
     KEPT.mkdir(exist_ok=True)
     good = True

@@ -6,6 +6,7 @@
     nemesis    the schedule's faults, carried out in the world: the second interpreter beside the injectors
     clients    what the workload does, without sockets
     run        one run from its start to its verdict, and its folder
+    guided     a search that aims faults at the rare states that earlier runs reached
     sweep      many seeds on many cores
     worker     a process of a pool that runs them
 

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import itertools
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from checker.counted import counted
 from checker.promises.base import Valid
 from harness.runs import signals
-from harness.simulator.run import simulate
+from harness.simulator.branching import RunRecipe
+from harness.simulator.simulated_run import SimulatedRun
 from harness.simulator.sweep import SweepSpec, make_pool
 from node import bugs
 
-BUDGET_S = 60.0
-"""Seconds of one core within which a bug is to be found."""
+BUDGET_S, RARE_BUDGET_S = 60.0, 600.0
+"""Seconds of one core within which a bug is to be found, and one that is rare."""
 SIZES = (5, 3)
 """Ensembles that a bug is looked for in, in turn: a minority is soon dead in one of three, and holds more in one of
 five."""
@@ -35,6 +37,14 @@ class BugSearch(NamedTuple):
     """Seconds of one core, whatever else the machine was doing."""
     broken: tuple[str, ...]
     """All promises that were broken on the way."""
+    guided: bool = False
+    recipe: RunRecipe | None = None
+    """Of the run that broke the promise."""
+
+    @property
+    def in_words(self) -> str:
+        seed = f"{'guided search of ' if self.guided else ''}seed {self.seed}"
+        return f"{seed} of {self.servers} servers, {counted(self.runs, 'run')}, {self.took_s:.2f} s"
 
 
 class Found(NamedTuple):
@@ -54,51 +64,76 @@ class Found(NamedTuple):
         width = max((len(search.bug) for search in self.searches), default=0)
         lines = [
             f"{s.bug:{width}}  {s.promise:14}  "
-            + (
-                f"seed {s.seed} of {s.servers} servers, {counted(s.runs, 'run')}, {s.took_s:.2f} s"
-                if s.seed is not None
-                else f"NOT FOUND in {counted(s.runs, 'run')}"
-            )
+            + (s.in_words if s.seed is not None else f"NOT FOUND in {counted(s.runs, 'run')}")
             for s in self.searches
         ]
         lines.append(f"{len(self.searches) - len(self.missed)} of {len(self.searches)} planted bugs were found.")
         return "\n".join(lines)
 
     def to_json(self) -> dict[str, Any]:
+        hidden = ("bug", "recipe")
         return {
             "valid": self.valid,
-            "bugs": {s.bug: {k: v for k, v in s._asdict().items() if k != "bug"} for s in self.searches},
+            "bugs": {s.bug: {k: v for k, v in s._asdict().items() if k not in hidden} for s in self.searches},
         }
 
 
-def find(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int] = SIZES, budget_s: float = BUDGET_S) -> BugSearch:
-    """The first seed at which the bug of `spec` breaks the promise that it is known to break.
+def planted(spec: SweepSpec, bug: str, guided: bool | None = None) -> SweepSpec:
+    """`spec` with this bug.  Unless `guided` says, a rare bug gets a guided search, which makes its own schedules."""
+    if guided is None:
+        guided = bugs.about(bug).rare and spec.schedule is None
+    return spec._replace(bug=bug, guided=guided)
+
+
+def find(
+    spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int] = SIZES, budget_s: float | None = None
+) -> BugSearch:
+    """The first run in which the bug of `spec` breaks the promise that it is known to break.
 
     `sizes` are the numbers of servers that seeds have in turn, in place of those of `spec`.
     """
-    promise = bugs.about(spec.bug).promise
+    bug = bugs.about(spec.bug)
+    if budget_s is None:
+        budget_s = RARE_BUDGET_S if bug.rare and spec.guided else BUDGET_S
     began = time.process_time()
-    runs, servers = 0, 0
+    runs, servers, found_by, found = 0, 0, None, None
     seen: dict[str, None] = {}
-    for seed in seeds:
-        if time.process_time() - began > budget_s:
-            break
-        servers = sizes[seed % len(sizes)]
-        run = simulate(seed, servers=servers, schedule=spec.schedule, bug=spec.bug, settings=spec.settings)
-        runs += 1
+    coming = _runs(spec, seeds, sizes)
+    while found is None and time.process_time() - began < budget_s and (one := next(coming, None)) is not None:
+        seed, recipe, run = one
+        runs, servers = runs + 1, recipe.servers
         seen |= dict.fromkeys(run.broken)
-        if promise in run.broken:
-            return BugSearch(spec.bug, promise, seed, runs, servers, time.process_time() - began, tuple(seen))
-    return BugSearch(spec.bug, promise, None, runs, servers, time.process_time() - began, tuple(seen))
+        if bug.promise in run.broken:
+            found_by, found = seed, recipe
+    took_s = time.process_time() - began
+    return BugSearch(bug.name, bug.promise, found_by, runs, servers, took_s, tuple(seen), spec.guided, found)
+
+
+def _runs(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> Iterator[tuple[int, RunRecipe, SimulatedRun]]:
+    """The runs of the seeds, each with its seed.  Searches of the different sizes take turns, run by run."""
+    left = iter(seeds)
+    while group := list(itertools.islice(left, len(sizes))):
+        going = {seed: spec._replace(servers=sizes[seed % len(sizes)]).runs(seed) for seed in group}
+        while going:
+            for seed, runs in list(going.items()):
+                if (one := next(runs, None)) is None:
+                    del going[seed]
+                else:
+                    yield seed, *one
 
 
 def search(
-    spec: SweepSpec, seeds: Iterable[int], jobs: int, say: Callable[[str], None], sizes: Sequence[int] = SIZES
+    spec: SweepSpec,
+    seeds: Iterable[int],
+    jobs: int,
+    say: Callable[[str], None],
+    sizes: Sequence[int] = SIZES,
+    guided: bool | None = None,
 ) -> Found:
-    """Look for every bug of the catalogue, each on a core of its own."""
+    """Look for every bug of the catalogue, each on a core of its own.  `guided` is as for `planted`."""
     pool = make_pool(jobs)
     try:
-        under_way = [pool.executor.submit(find, spec._replace(bug=name), seeds, sizes) for name in bugs.names()]
+        under_way = [pool.executor.submit(find, planted(spec, name, guided), seeds, sizes) for name in bugs.names()]
         for future in signals.completed(under_way):
             result = future.result()
             say(f"{result.bug}: " + (f"seed {result.seed}" if result.seed is not None else "not found"))

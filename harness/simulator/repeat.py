@@ -21,9 +21,14 @@ def command(
     given: SimulatorSettings,
     given_bug: str,
     branches: Sequence[Branch] = (),
+    guided: bool = False,
 ) -> str:
-    """What repeats a run.  `given` and `given_bug` are what stands beside the schedule, and need not be said."""
-    words = ["onethrone", "simulate", "--seed", str(seed), "--servers", str(servers)]
+    """What repeats a run, or a guided search.
+
+    `given` and `given_bug` are what stands beside the schedule, and need not be said.
+    """
+    which = ["--search", "guided", "--seeds", f"{seed}:{seed + 1}"] if guided else ["--seed", str(seed)]
+    words = ["onethrone", "simulate", *which, "--servers", str(servers)]
     if schedule is not None:
         words += ["--schedule", str(schedule)]
     if settings.duration_s != given.duration_s:

@@ -43,6 +43,9 @@ ABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.NETEM, st
              storm.FREEZE, storm.POWER, storm.HOST_CLOCK, storm.DEVICE_MAPPER)  # fmt: skip
 """A simulated host can do everything."""
 
+Watch = Callable[[World, str, str, Any], None]
+"""Is called with the world, the host, `f` and the value of each report.  It must change nothing."""
+
 
 class Fork(NamedTuple):
     """When a run gets to `at` (nanoseconds), `seed_there` is called, and returns the seed that it goes on with."""
@@ -69,6 +72,7 @@ def simulate(
     keep: Path | None = None,
     server_class: type[Server] | None = None,
     fork: Fork | None = None,
+    watch: Watch | None = None,
 ) -> SimulatedRun:
     """One run of the world of `seed`.
 
@@ -87,6 +91,7 @@ def simulate(
     schedule = schedule or drawn(seed, servers, settings, knobs, value)
     server_class = server_class or (bugs.load(bug) if bug else Server)
     run = _SimulatedRun(seed, value, schedule, knobs, settings, server_class)
+    run.watch = watch
     run.branch(knobs.branches or (), fork)
     if keep is not None:
         run.world.keep(keep)
@@ -229,6 +234,7 @@ class _SimulatedRun:
         self.waiting = True
         """For a first leader."""
         self.over = False
+        self.watch: Watch | None = None
 
     def branch(self, branches: Sequence[Branch], fork: Fork | None) -> None:
         """Asked for before anything else, so each is the first thing of its instant."""
@@ -247,6 +253,8 @@ class _SimulatedRun:
         now = self.world.now
         self.observer.report(host, f, value, controller_ns=now, host_time=now, error_ns=0)
         self.nemesis.reported(host, f, value)
+        if self.watch is not None:
+            self.watch(self.world, host, f, value)
         if self.waiting and f == "state" and self.observer.converged(self.names):
             self.waiting = False
 

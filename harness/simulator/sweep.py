@@ -12,6 +12,7 @@ run is a function of its seed, so a failing one is simply run again here to keep
 4.  Invalid beats unknown beats valid.
 5.  The canary.  A planted bug is run over some of the seeds (`CANARY`).  If it is not found, the harness is blind, and
     the verdict is unknown, whatever else was seen.
+6.  In a guided sweep each seed is a search of many runs (`harness.simulator.guided`), and ends as the worst of them.
 
 Example: `Sweep(SweepSpec(), range(1000), jobs=2).run()` is a thousand chaotic minutes, judged.
 """
@@ -35,8 +36,9 @@ from checker.counted import counted
 from checker.groups import combine
 from checker.promises.base import Valid
 from harness.runs import signals
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
+from harness.simulator.branching import RunRecipe
+from harness.simulator.guided import search as guided
+from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from harness.simulator.worker import make_processes
 from nemesis.schedule import Schedule
 
@@ -66,6 +68,12 @@ class SweepSpec(NamedTuple):
     schedule: Schedule | None = None
     bug: str = ""
     settings: SimulatorSettings = SimulatorSettings()
+    guided: bool = False
+
+    def runs(self, seed: int) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
+        """The one run of a seed, or those of its guided search."""
+        recipe = RunRecipe(seed, self.servers, self.schedule, self.bug, self.settings)
+        yield from guided.runs(recipe) if self.guided else [(recipe, recipe.run())]
 
 
 class SeedEnded(NamedTuple):
@@ -81,6 +89,9 @@ class SeedEnded(NamedTuple):
     messages: int
     failures: tuple[str, ...]
     """Cores that raised, disks that did not load, or the simulator's own failure."""
+    runs: int = 1
+    recipe: RunRecipe | None = None
+    """Of the run that decided a guided search which is not valid."""
 
 
 class Batch(NamedTuple):
@@ -105,30 +116,30 @@ def run_batch(batch: Batch) -> Done:
     ended = []
     for seed in batch.seeds:
         try:
-            run = simulate(
-                seed,
-                servers=batch.spec.servers,
-                schedule=batch.spec.schedule,
-                bug=batch.spec.bug,
-                settings=batch.spec.settings,
-            )
+            ended.append(_run_seed(batch.spec, seed, reached))
         except Exception:  # noqa: BLE001 - a defect of the simulator must name its seed, and lose no other
             text = traceback.format_exc()
             ended.append(SeedEnded(seed, "unknown", (), "the simulator failed: " + text, 0.0, 0, (text,)))
-            continue
-        reached.update(run.reached)
-        ended.append(
-            SeedEnded(
-                seed,
-                run.valid,
-                tuple(run.broken),
-                "" if run.valid is True else run.verdict.summary,
-                run.seconds,
-                run.messages,
-                tuple(run.failures[:3]),
-            )
-        )
     return Done(tuple(ended), dict(reached), time.process_time() - began)
+
+
+def _run_seed(spec: SweepSpec, seed: int, reached: Counter[str]) -> SeedEnded:
+    """The seed ends with its first invalid run; otherwise as its first unknown one, if there is one."""
+    worst: tuple[RunRecipe, SimulatedRun] | None = None
+    runs, seconds, messages = 0, 0.0, 0
+    for recipe, run in spec.runs(seed):
+        reached.update(run.reached)
+        runs, seconds, messages = runs + 1, seconds + run.seconds, messages + run.messages
+        if worst is None or combine((worst[1].valid, run.valid)) != worst[1].valid:
+            worst = recipe, run
+        if run.valid is False:
+            break
+    if worst is None:
+        return SeedEnded(seed, "unknown", (), "no fault happened in any of its runs", 0.0, 0, ())
+    recipe, run = worst
+    summary, found = ("", None) if run.valid is True else (run.verdict.summary, recipe if spec.guided else None)
+    failures = tuple(run.failures[:3])
+    return SeedEnded(seed, run.valid, tuple(run.broken), summary, seconds, messages, failures, runs, found)
 
 
 @dataclass
@@ -141,6 +152,8 @@ class SweepTally:
     broken: Counter[str] = field(default_factory=Counter)
     """Promise to the number of runs that broke it."""
     reached: Counter[str] = field(default_factory=Counter)
+    simulations: int = 0
+    """Runs of all seeds; a guided search has many."""
     seconds: float = 0.0
     messages: int = 0
     core_s: float = 0.0
@@ -173,6 +186,7 @@ class SweepTally:
         self.reached.update(done.reached)
         for ended in done.ended:
             self.counts[ended.valid] += 1
+            self.simulations += ended.runs
             self.seconds += ended.seconds
             self.messages += ended.messages
             self.broken.update(ended.broken)
@@ -251,9 +265,10 @@ class Sweep:
 
     def _batches(self) -> Iterator[Batch]:
         """The sweep's seeds as they are handed out, with the canary's among them."""
-        canary = SweepSpec(min(self._spec.servers, 5), bug=CANARY)
+        canary = SweepSpec(min(self._spec.servers, 5), bug=CANARY, guided=self._spec.guided)
+        size = 1 if self._spec.guided else BATCH
         for number in itertools.count():
-            seeds = tuple(itertools.islice(self._seeds, BATCH if number >= self._workers else 1))
+            seeds = tuple(itertools.islice(self._seeds, size if number >= self._workers else 1))
             if not seeds:
                 return
             if not self._spec.bug and (number < CANARY_FIRST or number % (CANARY_EVERY // BATCH) == 0):
@@ -262,9 +277,10 @@ class Sweep:
 
     def _hand_out(self, executor: Executor, time_is_up: bool) -> bool:
         """Keep the workers busy; False when there is nothing left to hand out."""
+        waiting = 0 if self._spec.guided else BATCHES_WAITING  # a search takes seconds, and would outlast `until_s`
         while True:
             suspect = bool(self._again) and self._again[0].deaths >= 2
-            if len(self._under_way) >= (1 if suspect or self._alone() else self._workers * (1 + BATCHES_WAITING)):
+            if len(self._under_way) >= (1 if suspect or self._alone() else self._workers * (1 + waiting)):
                 return True
             if self._again:
                 batch = self._again.popleft()

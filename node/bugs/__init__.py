@@ -4,7 +4,8 @@
 
 A file's class `Bug` is a subclass of `Server` that overrides as little as possible.  Beside it stand `ORIGIN`, the
 issues or papers that the bug is known from, and `PROMISE`, the checker that must find it out.  The docstring says in
-its first line what is wrong, and then what comes of it.  A bug may break other promises as well.
+its first line what is wrong, and then what comes of it.  A bug may break other promises as well.  `RARE = True`
+marks a bug that random seeds do not find within a minute; guided search does.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ class Planted(NamedTuple):
     what: str
     origin: Tuple[str, ...]
     promise: str
+    rare: bool
 
 
 def names() -> List[str]:
@@ -36,7 +38,7 @@ def about(name: str) -> Planted:
         raise KeyError("no bug is called %r; there are %s" % (name, ", ".join(names())))
     module = importlib.import_module("node.bugs." + name.replace("-", "_"))
     what = (module.__doc__ or "").strip().split("\n\n", 1)[0].replace("\n", " ")
-    return Planted(name, module.Bug, what, module.ORIGIN, module.PROMISE)
+    return Planted(name, module.Bug, what, module.ORIGIN, module.PROMISE, getattr(module, "RARE", False))
 
 
 def load(name: str) -> Type[Server]:

@@ -236,7 +236,7 @@ def _stopping() -> Iterator[None]:
             (harness.hosts.provision.registry, "hosts_for", hosts),
             (harness.hosts.provision.registry, "up", started),
             (command.RunRecipe, "run", now_and_then),
-            (command._Keeper, "explain", lambda keeper, run, folder: None),
+            (command._Keeper, "explain", lambda keeper, recipe, run, folder: None),
             (harness.cli.simulate, "find", started),
             (harness.cli.simulate, "search", started),
             (command.Sweep, "run", started),

@@ -141,7 +141,8 @@ _SIMULATE: dict[str, list[str] | None] = {
     "--seed": ["0", "7"], "--seeds": ["0:2", "5:6"], "--until": ["1s"], "--servers": ["3", "5", "9"],
     "--observers": ["1", "0"], "--groups": ["1,2,3/4,5,6/7,8,9", "1,2,3"], "--weights": ["4=2,9=0", "1=2"],
     "--time-limit": ["60s", "40"], "--bug": ["half-quorum", "none", "all"], "--jobs": ["1"], "--name": ["a"],
-    "--branches": ["12.5:7", "1:2,3.25:4"], "--no-explain": None, "--json": None, "--quiet": None,
+    "--branches": ["12.5:7", "1:2,3.25:4"], "--search": ["guided", "random"],
+    "--no-explain": None, "--json": None, "--quiet": None,
 }  # fmt: skip
 
 

@@ -16,6 +16,7 @@ from harness import UsageError
 from harness.cli.onethrone import main
 from harness.shrink import case_file
 from harness.shrink.catalogue import page
+from harness.simulator import trials
 from harness.simulator.catalogue import Found, find
 from harness.simulator.sweep import SweepSpec
 from node import bugs
@@ -59,7 +60,7 @@ def test_the_catalogue_holds_safety_and_liveness_and_an_origin_for_each() -> Non
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:
-    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE)
+    assert (DOCS / "bugs.md").read_text(encoding="utf-8") == page(HERE, DOCS.parent / trials.FILE)
 
 
 def test_a_case_is_the_same_after_it_was_written_and_read() -> None:

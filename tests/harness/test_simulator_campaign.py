@@ -100,7 +100,7 @@ def test_a_simulator_that_raises_names_its_seed_and_loses_no_other(monkeypatch: 
     def breaks(seed: int, **_: object) -> object:
         raise ZeroDivisionError(f"seed {seed}")
 
-    monkeypatch.setattr(sweep, "simulate", breaks)
+    monkeypatch.setattr("harness.simulator.branching.simulate", breaks)
     done = sweep.run_batch(Batch(SPEC, (1, 2)))
     assert [(ended.seed, ended.valid) for ended in done.ended] == [(1, "unknown"), (2, "unknown")]
     assert all("ZeroDivisionError" in ended.failures[0] for ended in done.ended)

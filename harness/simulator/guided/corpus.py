@@ -1,0 +1,70 @@
+"""The instants that are worth going back to, and which one is next.
+
+The model.  The corpus is a tree: the disks of a feature (`harness.simulator.guided.trace`), below them its detail, and
+below that a few instants at which runs reached it.  The rules:
+
+1.  A niche's *energy* is 1 / (1 + visits).  A run that passes through it is a visit, and so is each time that it is
+    chosen.  So a new niche gets several runs soon, and one that every run reaches gets hardly any.
+2.  The search chooses disks by their energy, then a detail by its energy, then one of its instants.
+3.  A niche keeps the instants that took the fewest faults.  Among equals chance decides, so other knobs get a turn.
+
+Memory: at most `KEPT` instants for each feature, and their recipes.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Hashable, Iterable
+
+from harness.simulator.guided.mutation import Departure
+from harness.simulator.guided.trace import Feature
+
+KEPT = 4
+
+
+class Niche:
+    """A node of the tree."""
+
+    def __init__(self) -> None:
+        self.visits = 0
+        self.below: dict[Hashable, Niche] = {}
+        self.departures: list[Departure] = []
+
+    def child(self, key: Hashable) -> Niche:
+        return self.below.get(key) or self.below.setdefault(key, Niche())
+
+
+class Corpus:
+    """`rarity`: the power to which energy is raised; with 0 all niches are alike."""
+
+    def __init__(self, rng: random.Random, rarity: float) -> None:
+        self._rng = rng
+        self._rarity = rarity
+        self._root = Niche()
+
+    def __bool__(self) -> bool:
+        return bool(self._root.below)
+
+    def add(self, reached: Iterable[tuple[Feature, Departure]]) -> None:
+        """Takes what one run reached."""
+        passed = set()
+        for (disks, detail), departure in reached:
+            outer = self._root.child(disks)
+            passed.add(outer)
+            niche = outer.child(detail)
+            niche.visits += 1
+            kept = niche.departures
+            kept.insert(self._rng.randint(0, len(kept)), departure)
+            kept.sort(key=lambda one: one.faults)
+            del kept[KEPT:]
+        for outer in passed:
+            outer.visits += 1
+
+    def choose(self) -> Departure:
+        """Raises IndexError if it is empty."""
+        niche = self._root
+        while niche.below:
+            below = list(niche.below.values())
+            [niche] = self._rng.choices(below, [(1 + one.visits) ** -self._rarity for one in below])
+            niche.visits += 1
+        return self._rng.choice(niche.departures)

@@ -1,0 +1,172 @@
+"""Short runs of a few faults: fresh ones, and those that leave an earlier run at one of its instants.
+
+The model.  A run is a function of its recipe, and nothing in a recipe acts before its time.  So a recipe that changes
+only what comes after an instant leads to that instant again.  From there on it differs:
+
+    the earlier run    --- f1 ----- f2 ---|------ f3 ------
+    the new one        --- f1 ----- f2 ---|f4 --- f5 -- f6 ---
+
+1.  Faults that had begun stay, and the others go.  One that is in force may end at another time.
+2.  Up to two faults begin at the very instant.  They wait for the last event before it (`when`), so they stay with
+    that event when the run is shrunk.
+3.  Up to two more follow, at random times or events.
+4.  Chance may be drawn anew from the instant on (a branch).
+
+To simulate the first part again takes a few milliseconds, and needs neither a fork nor a copy of the world.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from checker.history import Op
+from harness.simulator.branching import RunRecipe
+from harness.simulator.clock import MS, SECOND
+from harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
+from harness.simulator.knobs import Knobs, draw_knobs
+from nemesis.faults import KINDS, Fault, When, usual
+from nemesis.kinds.base import log_uniform
+from nemesis.schedule import SEED_MAX, Schedule
+from nemesis.targets import REPORTER
+
+FAULTS_MAX = 8
+SETTLE_S = 1.0
+"""The storm goes on after its last fault: servers that come back reach new features, too."""
+ACT_S = 0.1
+"""The ensemble has nearly always converged by then.  If not, the search runs it again with longer acts."""
+
+TARGETS = ("leader", "leader", "elected", "follower", "follower", "followers", "all", "random", "majority-with-leader")
+SHAPES = ("isolate", "isolate", "split", "mute", "deaf", "link")
+LENGTHS_MS = {(1, 20): 4, (300, 2_500): 5, (10_000, 14_000): 1}
+"""How long faults last, with weights: a blink, about an election, or longer than the bound of `convergence`."""
+
+
+class Course(NamedTuple):
+    """When things happened in a run, in nanoseconds of its world."""
+
+    recipe: RunRecipe
+    zero: int
+    """The schedule's time 0."""
+    began: dict[str, int]
+    ended: dict[str, int]
+    """Both by the id of the fault."""
+
+
+class Departure(NamedTuple):
+    """An instant at which a new run can leave an earlier one, and how many faults had begun by then."""
+
+    course: Course
+    instant: Instant
+    faults: int
+
+
+def departures(recipe: RunRecipe, ops: Sequence[Op], trace: Trace) -> Iterator[tuple[Feature, Departure]]:
+    """What a run reached during its storm, while there was room for another fault."""
+    zero = next((op.time for op in ops if op.f == "phase"), None)
+    if zero is None:
+        return
+    steps = [op for op in ops if op.process == "nemesis" and op.type == "invoke"]
+    began, ended = ({op.value["fault"]: op.time for op in steps if op.value["step"] == s} for s in ("start", "stop"))
+    course = Course(recipe, zero, began, ended)
+    for feature, instant in trace.reached.items():
+        faults = sum([time <= instant.at for time in began.values()])
+        if instant.at > zero and faults < FAULTS_MAX:
+            yield feature, Departure(course, instant, faults)
+
+
+def fresh(base: RunRecipe, rng: random.Random) -> RunRecipe:
+    """A run in a new world, of the ensemble that `base` has."""
+    seed = rng.randrange(SEED_MAX)
+    knobs = draw_knobs(seed)
+    faults: list[Fault] = []
+    at_s = round(rng.random(), 3)
+    _add(faults, at_s, None, knobs, rng)
+    _add_later(faults, rng.randrange(6), at_s, knobs, rng)
+    return _scheduled(base._replace(seed=seed, knobs=knobs), faults, at_s)
+
+
+def leaving(departure: Departure, reseed: bool, rng: random.Random) -> RunRecipe:
+    """A run that is the earlier one up to the instant, and another from there on."""
+    course, at = departure.course, departure.instant.at
+    recipe = course.recipe
+    assert recipe.knobs is not None
+    knobs = replace(recipe.knobs, branches=tuple(b for b in recipe.knobs.branches or () if b.at <= at))
+    recipe = recipe._replace(knobs=knobs)
+    faults = list(_begun(course, at, rng))
+    now_s = _next_ms(at - course.zero)
+    at_s, when = _trigger(departure.instant, course.zero) or (now_s, None)
+    for _ in range(rng.choice((0, 1, 1, 1, 2))):
+        _add(faults, at_s, when, knobs, rng)
+    _add_later(faults, rng.choice((0, 0, 1, 2)), now_s, knobs, rng)
+    return _scheduled(recipe.branch(at, rng.randrange(SEED_MAX)) if reseed else recipe, faults, now_s)
+
+
+def with_acts(recipe: RunRecipe, act_s: float) -> RunRecipe:
+    """The same storm, and then two acts of this length."""
+    assert recipe.schedule is not None
+    over = recipe.schedule.majority_at_s
+    schedule = replace(recipe.schedule, everyone_at_s=round(over + act_s, 3), duration_s=round(over + 2 * act_s, 3))
+    return recipe._replace(schedule=schedule)
+
+
+def _begun(course: Course, at: int, rng: random.Random) -> Iterator[Fault]:
+    assert course.recipe.schedule is not None
+    for fault in course.recipe.schedule.faults:
+        began = course.began.get(fault.id, at + 1)
+        if began <= at < course.ended.get(fault.id, at + 1) and rng.random() < 0.5:
+            yield replace(fault, for_s=round(_next_ms(at - began) + _length_s(rng), 3))
+        elif began <= at:
+            yield fault
+
+
+def _trigger(instant: Instant, zero: int) -> tuple[float, When] | None:
+    """When to arm a fault, and what it waits for, so that it begins at the instant; None: no event is near."""
+    after = instant.after
+    if after is None or after.at <= zero or instant.at - after.at > SECOND:
+        return None
+    # If the event came twice within a millisecond, the fault takes the first, and is early by less than that.
+    at_s = min(max(0.0, _next_ms(after.before - zero)), (after.at - zero) // MS / 1000)
+    within_s = round((after.at - zero) / SECOND - at_s + 0.5, 1)
+    return at_s, When(after.event, after_ms=(instant.at - after.at) / MS, within_s=min(within_s, 60))
+
+
+def _add_later(faults: list[Fault], count: int, at_s: float, knobs: Knobs, rng: random.Random) -> None:
+    for _ in range(count):
+        at_s = round(at_s + log_uniform(rng, 1, 2_000) / 1000, 3)
+        _add(faults, at_s, When(rng.choice(list(EVENTS)), within_s=1.5) if rng.random() < 0.5 else None, knobs, rng)
+
+
+def _add(faults: list[Fault], at_s: float, when: When | None, knobs: Knobs, rng: random.Random) -> None:
+    """One more fault, if there is room.  Simple kinds are more likely, since they are the most precise."""
+    if len(faults) == FAULTS_MAX:
+        return
+    kinds = [KINDS[name] for name in knobs.kinds or usual()]
+    [kind] = rng.choices(kinds, [(1 + kind.simplicity) ** -2 for kind in kinds])
+    card = rng.choice(kind.deposing + kind.others)
+    # Which follower a fault hits depends on its id, so ids leave gaps.
+    number = max([0, *(int(fault.id[1:]) for fault in faults)]) + rng.randint(1, 3)
+    targets = REPORTER if when is not None and rng.random() < 0.5 else rng.choice(TARGETS)
+    shape = rng.choice(SHAPES) if kind.shaped else ""
+    fault = Fault(f"f{number}", kind.name, at_s, _length_s(rng), targets, shape, kind.draw(rng, card.variant), when)
+    if len(kind.parts(fault, 3)) == 1:  # a fault of several parts cannot wait for an event
+        faults.append(fault)
+
+
+def _length_s(rng: random.Random) -> float:
+    [(low, high)] = rng.choices(list(LENGTHS_MS), list(LENGTHS_MS.values()))
+    return log_uniform(rng, low, high) / 1000
+
+
+def _next_ms(ns: int) -> float:
+    """The first whole millisecond after this time, in seconds."""
+    return (ns // MS + 1) / 1000
+
+
+def _scheduled(recipe: RunRecipe, faults: list[Fault], not_before_s: float) -> RunRecipe:
+    over = round(max([not_before_s, *(fault.latest_s + (fault.for_s or 0) for fault in faults)]) + SETTLE_S, 3)
+    voters, in_order = recipe.servers - recipe.settings.observers, tuple(sorted(faults, key=lambda fault: fault.at_s))
+    return with_acts(recipe._replace(schedule=Schedule(recipe.seed, voters, over, 0.0, over, over, in_order)), ACT_S)

@@ -1,0 +1,74 @@
+"""The loop of a guided search: choose an instant, leave the earlier run there, keep what the new one reached.
+
+    runs(RunRecipe(7, servers=3, bug="zxid-before-quorum"))   ->  up to `RUNS` runs, each with its recipe
+
+The rules:
+
+1.  A search is a function of its seed and its ensemble, as a run is.  It never looks at a clock.
+2.  Each run is judged by the checkers, like any other.  A short one that is not valid is run again with acts as long as
+    a drawn schedule has, so that a correct server can prove itself.  That run counts, unless it hides a violation.
+3.  A run in which no fault happened, because no event came, shows nothing and is left out.
+4.  The first runs, and every fifth after them, are ordinary seeds with their long storms.  Some bugs need many faults
+    or many writes more than precision: short runs alone missed five of the catalogue within 8 s.
+5.  A search ends after `RUNS` runs.  The next seed begins with an empty corpus, so no dead end lasts, and seeds can
+    run on different machines.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from checker.vacuity import NO_FAULT
+from harness.runs import drawing
+from harness.simulator.branching import RunRecipe
+from harness.simulator.guided import mutation
+from harness.simulator.guided.corpus import Corpus
+from harness.simulator.guided.trace import Trace
+from harness.simulator.run import run_value
+from harness.simulator.simulated_run import SimulatedRun
+from nemesis.schedule import SEED_MAX
+
+RUNS = 2_000
+DRAWN_FIRST, DRAWN_EVERY = 10, 5
+
+
+class Tactics(NamedTuple):
+    """How a search goes about it.  `tests/benchmarks/test_search.py` turns each off, to show what it is worth."""
+
+    returns: float = 0.9
+    """The share of short runs that leave an earlier one; the others are fresh."""
+    reseeds: float = 0.5
+    """The share of those that draw chance anew when they leave it."""
+    rarity: float = 1.0
+    """How much it prefers what few runs have reached: see `Corpus`."""
+
+
+USUAL = Tactics()
+
+
+def runs(base: RunRecipe, tactics: Tactics = USUAL) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
+    """The runs of the search of `base.seed`, with the servers, bug and settings of `base`."""
+    rng = random.Random(f"guided {base.seed}")
+    corpus = Corpus(rng, tactics.rarity)
+    act_s = drawing.act_s(run_value(base.seed, base.servers, base.bug, base.settings))
+    for number in range(RUNS):
+        if number < DRAWN_FIRST or number % DRAWN_EVERY == 0:
+            recipe = base._replace(seed=rng.randrange(SEED_MAX))
+            yield recipe, recipe.run()
+            continue
+        if corpus and rng.random() < tactics.returns:
+            recipe = mutation.leaving(corpus.choose(), rng.random() < tactics.reseeds, rng)
+        else:
+            recipe = mutation.fresh(base, rng)
+        trace = Trace()
+        run = recipe.run(watch=trace.watch)
+        corpus.add(mutation.departures(recipe, run.ops, trace))
+        if run.valid is not True:
+            longer = mutation.with_acts(recipe, act_s)
+            again = longer.run()
+            if {*again.broken} >= {*run.broken}:
+                recipe, run = longer, again
+        if run.valid is False or run.verdict.reasons != [NO_FAULT]:
+            yield recipe, run

@@ -1,0 +1,58 @@
+"""How long searches took to find planted bugs: the raw results of `make search`, one line of JSON for each trial."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+FILE = Path("tests/benchmarks/search.jsonl")
+RANDOM, GUIDED = "random", "guided"
+CENSORED_S = 60.0
+"""Seconds of one core after which a trial is given up."""
+
+
+class SearchTrial(msgspec.Struct, frozen=True):
+    """One search for one bug.  `arm` is `RANDOM`, `GUIDED`, or a guided search with a part turned off."""
+
+    bug: str
+    arm: str
+    number: int
+    found: bool
+    core_s: float
+    runs: int
+    date: str
+
+
+def read(file: Path) -> dict[tuple[str, str], list[SearchTrial]]:
+    """By bug and arm.  Raises OSError, msgspec.DecodeError."""
+    trials: dict[tuple[str, str], list[SearchTrial]] = {}
+    for trial in msgspec.json.Decoder(SearchTrial).decode_lines(file.read_bytes()):
+        trials.setdefault((trial.bug, trial.arm), []).append(trial)
+    return trials
+
+
+def times_s(trials: Sequence[SearchTrial]) -> list[float]:
+    """A trial that was given up took longer than any other."""
+    return [trial.core_s if trial.found else math.inf for trial in trials]
+
+
+def median_in_words(trials: Sequence[SearchTrial]) -> str:
+    """The median time in seconds."""
+    if not trials:
+        return "-"
+    median = statistics.median(times_s(trials))
+    if median < math.inf:
+        return f"{median:.2f}" if median < 1 else f"{median:.1f}"
+    return f"over {statistics.median(min(time, CENSORED_S) for time in times_s(trials)):.0f}"
+
+
+def density_in_words(trials: Sequence[SearchTrial]) -> str:
+    """Failing seeds in 1,000, from trials of random seeds.  Each ends at its first, so 10 trials tell it to a third."""
+    found, runs = sum(trial.found for trial in trials), sum(trial.runs for trial in trials)
+    if not found:
+        return f"0 of {runs:,}" if runs else "-"
+    return f"{float(f'{1000 * found / runs:.2g}'):g}"

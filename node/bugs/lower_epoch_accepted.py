@@ -1,0 +1,21 @@
+"""A follower accepts any epoch that its leader proposes, even one below what it has promised.
+
+Our leader steps down for such a follower, and so would hide the bug.  Here it goes on, as ZooKeeper's does.
+"""
+
+from __future__ import annotations
+
+from node.protocol.leadership import Leading
+from node.protocol.server import Server
+
+ORIGIN = ("vesoft-inc/nebula#685", "ZOOKEEPER-335")
+PROMISE = "epochs"
+RARE = True
+
+
+class Bug(Server):
+    def may_promise(self, epoch: int) -> bool:
+        return True
+
+    def is_shut_out(self, leading: Leading, sid: int, accepted: int) -> bool:
+        return False

@@ -1,0 +1,47 @@
+"""A follower acknowledges NEWLEADER at once, and logs the leader's history only with the next proposal.
+
+Its current epoch is on disk and the history is not.  After a crash it claims an epoch whose transactions it lacks.
+"""
+
+from __future__ import annotations
+
+from typing import Tuple
+
+from node.config import Config
+from node.protocol.core import BROADCAST
+from node.protocol.events import AppendTxns, Durable
+from node.protocol.following import Learning
+from node.protocol.messages import Txn
+from node.protocol.server import Server
+
+ORIGIN = ("ZOOKEEPER-3911", "ZOOKEEPER-4262")
+PROMISE = "durability"
+RARE = True
+
+
+class Bug(Server):
+    def __init__(self, config: Config, durable: Durable) -> None:
+        super().__init__(config, durable)
+        self.unlogged: Tuple[Txn, ...] = ()
+
+    def adopt_history(self, learning: Learning) -> None:
+        self.log_late()
+        super().adopt_history(learning)
+        last = self.out[-1] if self.out else None
+        if isinstance(last, AppendTxns):
+            self.out.pop()
+            self.unlogged = last.txns
+
+    def append(self, txns: Tuple[Txn, ...]) -> None:
+        if self.phase == BROADCAST:
+            self.log_late()
+        super().append(txns)
+
+    def compact(self) -> None:
+        if not self.unlogged:  # a snapshot would hold them, and the log would get them once more
+            super().compact()
+
+    def log_late(self) -> None:
+        if self.unlogged:
+            self.out.append(AppendTxns(self.unlogged))
+            self.unlogged = ()

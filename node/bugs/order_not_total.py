@@ -1,0 +1,21 @@
+"""The order of votes compares server ids even if the epochs differ, so two votes can beat each other.
+
+A misplaced parenthesis.  It shows when two servers have the same last transaction, and the one with the higher id
+missed an epoch in which nothing was written.  They exchange their votes for ever.
+"""
+
+from __future__ import annotations
+
+from node.protocol.server import Server
+from node.protocol.votes import Vote
+
+ORIGIN = ("ZOOKEEPER-1419",)
+PROMISE = "convergence"
+RARE = True
+
+
+class Bug(Server):
+    def better(self, a: Vote, b: Vote) -> bool:
+        if a.epoch > b.epoch or (a.epoch == b.epoch and a.zxid > b.zxid):
+            return True
+        return a.zxid == b.zxid and a.leader > b.leader

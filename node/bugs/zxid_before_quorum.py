@@ -1,0 +1,20 @@
+"""A server that begins to lead counts its new epoch as part of its history, before a quorum has promised it.
+
+If nobody follows it, its vote beats those of servers that hold committed transactions of an earlier epoch.
+"""
+
+from __future__ import annotations
+
+from node.protocol.leadership import Leading
+from node.protocol.server import Server
+
+ORIGIN = ("ZOOKEEPER-790",)
+PROMISE = "durability"
+RARE = True
+
+
+class Bug(Server):
+    def propose_epoch(self, leading: Leading) -> None:
+        self.store_accepted_epoch(leading.epoch)
+        self.store_current_epoch(leading.epoch)
+        super().propose_epoch(leading)

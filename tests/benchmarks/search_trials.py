@@ -1,0 +1,75 @@
+"""Guided search against random seeds: `python -m tests.benchmarks.search_trials [PROCESSES]` runs the trials.
+
+Each trial searches for one bug on one core until it finds it, or for `CENSORED_S` seconds of processor time.  Its line
+is added to `FILE` at once, and trials that are there are not run again: stop it at any time, and start it again later.
+Trials run round by round, so the arms of a bug meet the same machine, and a part of the results is a fair sample.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from functools import partial
+
+import msgspec
+
+from harness.runs import signals
+from harness.simulator import compiled, trials
+from harness.simulator.trials import CENSORED_S, FILE, GUIDED, RANDOM, SearchTrial
+from harness.simulator.worker import make_processes
+
+ABLATIONS = {"never going back": {"returns": 0.0}, "no new seeds": {"reseeds": 0.0}, "no rarity": {"rarity": 0.0}}
+ABLATED = ("current-epoch-before-history", "lower-epoch-accepted", "newleader-acked-before-logging")
+EASY_TRIALS, HARD_TRIALS, ABLATION_TRIALS = 10, 30, 10
+FIRST_SEED, SEEDS_A_TRIAL = 1_000_000, 100_000
+"""The search was tuned on seeds below 1,000."""
+
+
+def planned() -> Iterator[tuple[str, str, int]]:
+    """Bug, arm and number of every trial."""
+    from node import bugs  # here, so that a worker has chosen the compiled modules by then
+
+    for number in range(HARD_TRIALS):
+        for bug in bugs.names():
+            if number < (HARD_TRIALS if bugs.about(bug).rare else EASY_TRIALS):
+                yield from ((bug, arm, number) for arm in (RANDOM, GUIDED))
+            if bug in ABLATED and number < ABLATION_TRIALS:
+                yield from ((bug, arm, number) for arm in ABLATIONS)
+
+
+def carry_out(bug: str, arm: str, number: int) -> SearchTrial:
+    import networkx  # noqa: F401 - the first partition would import it, on the time of some trial
+
+    from harness.simulator.catalogue import find
+    from harness.simulator.guided import search
+    from harness.simulator.sweep import SweepSpec
+
+    assert compiled.in_use(), "run `make compiled` first"
+    first, usual = FIRST_SEED + number * SEEDS_A_TRIAL, search.runs
+    search.runs = partial(usual, tactics=search.Tactics(**ABLATIONS.get(arm, {})))
+    try:
+        found = find(SweepSpec(bug=bug, guided=arm != RANDOM), range(first, first + SEEDS_A_TRIAL), budget_s=CENSORED_S)
+    finally:
+        search.runs = usual
+    in_time, today = found.recipe is not None and found.took_s <= CENSORED_S, datetime.now(UTC).date().isoformat()
+    return SearchTrial(bug, arm, number, in_time, round(found.took_s, 3), found.runs, today)
+
+
+def main(processes: int) -> None:
+    FILE.touch()
+    done = {(one.bug, one.arm, one.number) for arm in trials.read(FILE).values() for one in arm}
+    pool = make_processes(processes)
+    try:
+        futures = [pool.submit(carry_out, *trial) for trial in planned() if trial not in done]
+        for count, future in enumerate(signals.completed(futures), 1):
+            with FILE.open("ab") as file:
+                file.write(msgspec.json.encode(future.result()) + b"\n")
+            print(f"{count} of {len(futures)}: {future.result()}", flush=True)
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]) if sys.argv[1:] else len(os.sched_getaffinity(0)))

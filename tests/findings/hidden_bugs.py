@@ -1,0 +1,58 @@
+"""Two real bugs that no search has found in our server (docs/simulation.md).  Within bounds, they break no promise.
+
+`python -m tests.findings.hidden_bugs` explores the bounds that the page names, in a few minutes.
+"""
+
+from __future__ import annotations
+
+from harness.explore.ensemble import Ensembles, ExplorationBounds
+from harness.explore.retelling import Retelling
+from harness.explore.search import CONVERGENCE_MS, Exploration
+from node.protocol.messages import Notification
+from node.protocol.server import Server
+from node.protocol.votes import Vote
+
+
+class CountsOldVotes(Server):
+    """Votes of earlier rounds count as if they were of this one (ktoso/akka-raft#45, xnnyygn/xraft#33)."""
+
+    bitten = 0
+    """Steps in which the bug made a difference.  With none, the exploration shows nothing."""
+
+    def on_looking_vote(self, sid: int, n: Notification) -> None:
+        CountsOldVotes.bitten += n.round < self.round
+        as_of_now = Notification(n.state, n.leader, n.zxid, max(n.round, self.round), n.peer_epoch, n.version, n.config)
+        super().on_looking_vote(sid, as_of_now)
+
+
+class JoinsForItself(Server):
+    """A server that joins a higher round stands for itself, and drops the vote that it heard (ZOOKEEPER-275)."""
+
+    bitten = 0
+
+    def join_round(self, heard: Vote) -> None:
+        JoinsForItself.bitten += self.better(heard, self.initial_proposal())
+        super().join_round(Vote(self.sid, -1, heard.round, -1))
+
+
+Hidden = type[CountsOldVotes | JoinsForItself]
+BOUNDS = ((ExplorationBounds(crashes=1, epochs=2), 1), (ExplorationBounds(partitions=1, epochs=2), 0))
+"""Each with its number of reorderings."""
+
+
+def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int) -> Exploration:
+    """Raises AssertionError if a promise is broken."""
+    bug.bitten = 0
+    search = Exploration(Ensembles(bounds, bug))
+    search.run(lambda way: Retelling(search.ensembles, None).retell(way).valid is False, lambda: True, reorderings)
+    assert search.found is None
+    assert search.longest_ms <= CONVERGENCE_MS
+    assert search.settled
+    return search
+
+
+if __name__ == "__main__":
+    for hidden in (CountsOldVotes, JoinsForItself):
+        for within, late in BOUNDS:
+            states = explored(hidden, within, late).states
+            print(f"{hidden.__name__}, {within}, {late} reorderings: {states:,} states, bitten {hidden.bitten} times")

@@ -1,0 +1,187 @@
+"""Guided search: it goes back to the very instant, finds what random seeds miss, and accuses no correct server."""
+
+from __future__ import annotations
+
+import json
+import random
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+import pytest
+
+from checker.history import Op
+from harness.simulator.branching import RunRecipe
+from harness.simulator.catalogue import planted
+from harness.simulator.guided import mutation, search
+from harness.simulator.guided.corpus import KEPT, Corpus
+from harness.simulator.guided.mutation import Course, Departure
+from harness.simulator.guided.trace import Instant, Trace
+from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from harness.simulator.sweep import Batch, SweepSpec, run_batch
+from nemesis import schedule as schedules
+from tests.harness.test_simulator_command import simulate
+
+THREE = RunRecipe(0, servers=3)
+
+
+@pytest.fixture
+def short_runs_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(search, "DRAWN_FIRST", 0)
+    monkeypatch.setattr(search, "DRAWN_EVERY", search.RUNS)
+
+
+def departures(count: int) -> Iterator[tuple[Departure, SimulatedRun, random.Random]]:
+    """Of fresh runs, and of runs that left those."""
+    rng = random.Random(1)
+    recipe = mutation.fresh(THREE, rng)
+    for number in range(count):
+        trace = Trace()
+        run = recipe.run(watch=trace.watch)
+        found = [departure for _, departure in mutation.departures(recipe, run.ops, trace)]
+        if found:
+            yield rng.choice(found), run, rng
+        recipe = mutation.leaving(rng.choice(found), True, rng) if found and number % 4 else mutation.fresh(THREE, rng)
+
+
+def said_before(run: SimulatedRun, time: int) -> list[tuple[object, ...]]:
+    def of_a_server_or_client(op: Op) -> bool:
+        return op.time < time and op.process not in ("nemesis", "controller")
+
+    return [(op.time, op.process, op.type, op.f, op.value) for op in run.ops if of_a_server_or_client(op)]
+
+
+# ---- going back ------------------------------------------------------------------------------------------------------
+
+
+def test_watching_changes_nothing_of_a_run() -> None:
+    trace = Trace()
+    assert THREE.run(watch=trace.watch).history.encoded() == THREE.run().history.encoded()
+    assert len(trace.reached) > 20
+
+
+def test_a_run_that_leaves_another_is_the_same_up_to_the_instant_and_then_differs() -> None:
+    differ = 0
+    for departure, earlier, rng in departures(40):
+        later, at = mutation.leaving(departure, rng.random() < 0.5, rng).run(), departure.instant.at
+        a_ms_before = at - 1_000_000  # an event that comes twice within it may start a fault early
+        assert said_before(later, a_ms_before) == said_before(earlier, a_ms_before)
+        differ += said_before(later, at + 2 * 10**9) != said_before(earlier, at + 2 * 10**9)
+    assert differ >= 25
+
+
+def test_a_fault_that_is_aimed_at_an_instant_begins_in_its_very_nanosecond() -> None:
+    late_ns = []
+    for departure, _, rng in departures(60):
+        recipe, after = mutation.leaving(departure, False, rng), departure.instant.after
+        assert recipe.schedule is not None
+        kept = {fault for fault, time in departure.course.began.items() if time <= departure.instant.at}
+        new = sorted((f for f in recipe.schedule.faults if f.id not in kept), key=lambda f: int(f.id[1:]))
+        if new and after is not None and new[0].when is not None and new[0].when.within_s != 1.5:
+            began = [op.time for op in recipe.run().ops if op.process == "nemesis" and op.value["fault"] == new[0].id]
+            late_ns.append(began[1] - departure.instant.at)
+    assert len(late_ns) >= 15
+    assert all(-1_000_000 < late <= 0 for late in late_ns)
+    assert late_ns.count(0) >= 0.8 * len(late_ns)
+
+
+def test_the_corpus_goes_back_to_what_is_rare_and_keeps_the_ways_with_the_fewest_faults() -> None:
+    def by(faults: int, at: int) -> Departure:
+        return Departure(Course(THREE, 0, {}, {}), Instant(at, None), faults)
+
+    corpus = Corpus(random.Random(1), rarity=1.0)
+    for number in range(1000):
+        corpus.add([(("common", "a"), by(1 if number < KEPT else 5, at=1))])
+    corpus.add([(("rare", "a"), by(7, at=2))])
+    chosen = [corpus.choose() for _ in range(2000)]
+    assert Counter(departure.instant.at for departure in chosen[:20])[2] >= 18
+    assert {departure.faults for departure in chosen if departure.instant.at == 1} == {1}
+
+
+# ---- the search ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.usefixtures("short_runs_alone")
+@pytest.mark.parametrize(
+    "base",
+    [THREE, RunRecipe(1, 5), RunRecipe(2, 5, settings=SimulatorSettings(observers=2, swarm=False))],
+    ids=["three", "five", "observers"],
+)
+def test_every_run_of_the_correct_server_is_valid_and_has_a_schedule_that_a_file_can_hold(base: RunRecipe) -> None:
+    for recipe, run in islice(search.runs(base), 1, 80):
+        assert (run.valid, run.failures) == (True, []), recipe
+        assert len(run.schedule.faults) <= mutation.FAULTS_MAX
+        assert schedules.parse(run.schedule.to_json()) == run.schedule
+
+
+@pytest.mark.usefixtures("short_runs_alone")
+def test_a_search_is_a_function_of_its_seed() -> None:
+    once, again, other = ([r for r, _ in islice(search.runs(THREE._replace(seed=s)), 25)] for s in (3, 3, 4))
+    assert once == again
+    assert once != other
+
+
+def test_only_a_rare_bug_without_a_schedule_gets_a_guided_search_by_itself() -> None:
+    given = SweepSpec(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
+    assert planted(SweepSpec(), "zxid-before-quorum").guided
+    assert not planted(SweepSpec(), "zxid-before-quorum", guided=False).guided
+    assert not planted(given, "zxid-before-quorum").guided
+    assert not planted(SweepSpec(), "half-quorum").guided
+
+
+@pytest.mark.parametrize(
+    ("verdicts", "ends_as", "runs", "decided_by"),
+    [
+        ([True, True], True, 2, None),
+        ([True, "unknown", True, "unknown"], "unknown", 4, 1),
+        (["unknown", True, False, True], False, 3, 2),
+        ([], "unknown", 1, None),
+    ],
+)
+def test_a_seed_ends_as_the_worst_run_of_its_search(
+    verdicts: list[object], ends_as: object, runs: int, decided_by: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    valid = THREE._replace(settings=SimulatorSettings(duration_s=31.0))
+    without_faults = THREE._replace(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
+    real = {True: valid.run(), "unknown": without_faults.run(), False: valid._replace(bug="half-quorum").run()}
+    assert all(run.valid == verdict for verdict, run in real.items())
+    monkeypatch.setattr(search, "runs", lambda base: [(RunRecipe(n, 3), real[v]) for n, v in enumerate(verdicts)])
+    [ended] = run_batch(Batch(SweepSpec(3, guided=True), (9,))).ended
+    assert (ended.seed, ended.valid, ended.runs) == (9, ends_as, runs)
+    assert (ended.recipe and ended.recipe.seed) == decided_by
+
+
+# ---- the command -----------------------------------------------------------------------------------------------------
+
+
+def test_a_bug_that_random_seeds_miss_is_found_and_its_folder_repeats_it_byte_for_byte(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    words = ["--search", "guided", "--bug", "current-epoch-before-history", "--servers", 3, "--seeds", "0:1"]
+    assert simulate(*words, "--jobs", 1, "--no-explain", "--json", "--results", tmp_path) == 1
+    result = json.loads(capsys.readouterr().out)
+    [failing] = result["failing"]
+    assert (failing["broken"], result["troubles"]) == (["durability"], [])
+    assert result["runs"] > search.DRAWN_FIRST
+    found = Path(failing["run"])
+    assert len(schedules.load(found / "schedule.json").faults) <= mutation.FAULTS_MAX
+    again = shlex.split(failing["repeat"])[2:]
+    assert simulate(*again, "--no-explain", "--results", tmp_path) == 1
+    assert (tmp_path / "latest").resolve() != found
+    assert (tmp_path / "latest" / "history.jsonl").read_bytes() == (found / "history.jsonl").read_bytes()
+    assert simulate(*again, "--bug", "none", "--results", tmp_path) == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "why"),
+    [
+        (["--seed", "4"], "Give --seeds 4:5."),
+        (["--time-limit", "40"], "Leave out --time-limit."),
+        (["--schedule", "tests/lab/schedules/one-cut.json"], "Leave out --schedule."),
+    ],
+)
+def test_what_describes_one_run_is_refused(words: list[str], why: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert simulate("--search", "guided", *words) == 254
+    assert why in capsys.readouterr().err
