@@ -25,12 +25,13 @@ from harness.results.rerun import rerun_command
 from harness.simulator import ensembles, summary
 from harness.simulator.branching import RunRecipe
 from harness.simulator.catalogue import SIZES, Found, find, planted, search
+from harness.simulator.guided.search import RUNS
 from harness.simulator.knobs import Branch, draw_knobs
 from harness.simulator.progress import SeedsProgress
 from harness.simulator.simulated_run import SimulatedRun
 from harness.simulator.source_run import Given
 from harness.simulator.source_run import given as given_by
-from harness.simulator.sweep import Sweep, SweepSpec, SweepTally, wilson
+from harness.simulator.sweep import Sweep, SweepSpec, SweepTally, counts_as, wilson
 from nemesis.schedule import SEED_MAX, ScheduleError
 from node import bugs
 
@@ -73,7 +74,7 @@ KEPT_MAX = 10
     "how",
     type=click.Choice(["random", "guided"]),
     help="random: each seed is one run. guided: each seed is a search of 2,000 runs, which aims faults at rare"
-    " states. Default: random; guided when looking for a rare --bug.",
+    " states. Default: random; guided for a rare --bug, unless you give --seed or --schedule.",
 )
 @click.option(
     "--branches",
@@ -128,8 +129,7 @@ def simulate_command(
     many = seeds is not None or until is not None
     _check_alone(seed, many, branches)
     guided = None if how is None else how == "guided"
-    if guided:
-        _check_guided({"--schedule": schedule, "--time-limit": time_limit, "--seed": seed})
+    _check_guided(guided, seed, schedule)
     schedule = folders.meant(schedule) if schedule is not None else None  # the first run that is kept moves `latest`
     given = given_by(schedule) if schedule is not None else Given()
     if seed is None and not many:
@@ -157,6 +157,8 @@ def simulate_command(
         )
     if spec.bug == "all" and (seed is not None or until is not None or scheduler):
         raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
+    if spec.bug not in ("", "all") and seed is None:
+        spec = planted(spec, spec.bug, guided)
     workers = jobs or len(os.sched_getaffinity(0))
     keeper = _Keeper(spec, given, results, name, schedule, ensembles.branches(branches or ""), workers * explain)
     try:
@@ -165,7 +167,6 @@ def simulate_command(
         progress = SeedsProgress(quiet)
         sizes = (spec.servers,) if servers or given.schedule or settings != given.settings else SIZES
         if spec.bug and spec.bug != "all" and not (many or scheduler):
-            keeper.spec = planted(spec, spec.bug, guided)
             return _one_bug(keeper, sizes, progress, as_json)
         if spec.bug == "all":
             numbers = range(SEED_MAX) if seeds is None else _seeds(seeds)
@@ -185,17 +186,19 @@ def _check_alone(seed: int | None, many: bool, branches: str | None) -> None:
         raise UsageError("--branches belong to the run of one seed", remedy="Give that --seed, too.")
 
 
-def _check_guided(options: dict[str, object]) -> None:
-    """Whether none of these options was given, which say what a run is like."""
-    for option, value in options.items():
-        if value is not None:
-            remedy = f"Give --seeds {value}:{int(str(value)) + 1}." if option == "--seed" else f"Leave out {option}."
-            raise UsageError(f"{option} does not go with --search guided, which makes its own runs", remedy=remedy)
+def _check_guided(guided: bool | None, seed: int | None, schedule: Path | None) -> None:
+    """Whether a guided search is left to make its own runs."""
+    if guided and seed is not None:
+        raise UsageError("--seed is one run, and a guided search is many", remedy=f"Give --seeds {seed}:{seed + 1}.")
+    if guided and schedule is not None:
+        raise UsageError("a guided search makes its own schedules", remedy="Leave out --schedule.")
 
 
 def _one_bug(keeper: _Keeper, sizes: Sequence[int], progress: SeedsProgress, as_json: bool) -> int:
     """Looks for one bug, and keeps the run that shows it."""
     keeper.check_place()
+    if keeper.spec.guided:
+        progress.say(f"looking for {keeper.spec.bug} by guided search; this may take a few minutes")
     found = find(keeper.spec, range(SEED_MAX), sizes)
     if found.recipe is None:
         text = f"{found.bug} broke no {found.promise} in {counted(found.runs, 'run')}, {found.took_s:.1f} s of a core"
@@ -329,6 +332,8 @@ def _many(
     if scheduler:
         workers = _dask_workers(scheduler)
     sweep = Sweep(keeper.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
+    if keeper.spec.guided:
+        progress.say(f"each seed is a guided search of {RUNS:,} runs, and counts when it ends: in about a minute")
     progress.begin(len(numbers) if isinstance(numbers, range) else None, until_s)
     try:
         tally = sweep.run()
@@ -354,7 +359,7 @@ def _keep_failing(keeper: _Keeper, tally: SweepTally) -> dict[int, Path]:
         if not kept:  # one explanation takes as long as a hundred seeds
             keeper.explain(recipe, run, folder)
         kept[ended.seed] = folder
-        if run.verdict.summary != ended.summary:
+        if counts_as(run)[1] != ended.summary:
             tally.troubles.append(
                 f"seed {ended.seed} ended otherwise when it was run again: the simulator is not deterministic"
             )

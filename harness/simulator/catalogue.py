@@ -136,7 +136,7 @@ def search(
         under_way = [pool.executor.submit(find, planted(spec, name, guided), seeds, sizes) for name in bugs.names()]
         for future in signals.completed(under_way):
             result = future.result()
-            say(f"{result.bug}: " + (f"seed {result.seed}" if result.seed is not None else "not found"))
+            say(f"{result.bug}: " + (result.in_words if result.seed is not None else "not found"))
         return Found(tuple(future.result() for future in under_way))
     except KeyboardInterrupt:
         pool.abandon()  # a worker may be at its bug for a minute

@@ -14,7 +14,7 @@ NEVER_SHOWN_MAX = 8
 
 
 def summary(tally: SweepTally) -> str:
-    runs = f" with {counted(tally.simulations, 'run')}" if tally.simulations > tally.runs else ""
+    runs = f" ({counted(tally.simulations, 'run')})" if tally.simulations > tally.runs else ""
     seen = f"{counted(tally.runs, 'seed')}{runs}, {length(tally.seconds)} of simulated time"
     if tally.valid is False:
         promises = ", ".join(f"{promise} in {count}" for promise, count in sorted(tally.broken.items()))

@@ -9,7 +9,7 @@ run is a function of its seed, so a failing one is simply run again here to keep
     seed is `unknown`, and the sweep with it.
 3.  A cluster that is gone (no scheduler, or no worker left) ends the sweep: what was counted is said, and it is
     `unknown`.
-4.  Invalid beats unknown beats valid.
+4.  Invalid beats unknown beats valid.  A run in which the core raised is not valid, though a restart hid that.
 5.  The canary.  A planted bug is run over some of the seeds (`CANARY`).  If it is not found, the harness is blind, and
     the verdict is unknown, whatever else was seen.
 6.  In a guided sweep each seed is a search of many runs (`harness.simulator.guided`), and ends as the worst of them.
@@ -123,23 +123,29 @@ def run_batch(batch: Batch) -> Done:
     return Done(tuple(ended), dict(reached), time.process_time() - began)
 
 
+def counts_as(run: SimulatedRun) -> tuple[Valid, str]:
+    """What a sweep makes of a run, and why, unless it is valid."""
+    if run.valid is not True:
+        return run.valid, run.verdict.summary
+    if any("the core failed" in failure for failure in run.failures):
+        return "unknown", "every promise was kept, but the core failed"
+    return True, ""
+
+
 def _run_seed(spec: SweepSpec, seed: int, reached: Counter[str]) -> SeedEnded:
     """The seed ends with its first invalid run; otherwise as its first unknown one, if there is one."""
-    worst: tuple[RunRecipe, SimulatedRun] | None = None
+    worst = SeedEnded(seed, True, (), "", 0.0, 0, ())
     runs, seconds, messages = 0, 0.0, 0
-    for recipe, run in spec.runs(seed):
+    for recipe, run in spec.runs(seed):  # there is at least one
         reached.update(run.reached)
         runs, seconds, messages = runs + 1, seconds + run.seconds, messages + run.messages
-        if worst is None or combine((worst[1].valid, run.valid)) != worst[1].valid:
-            worst = recipe, run
-        if run.valid is False:
+        valid, why = counts_as(run)
+        if combine((worst.valid, valid)) != worst.valid:
+            found = recipe if spec.guided else None
+            worst = SeedEnded(seed, valid, tuple(run.broken), why, 0.0, 0, tuple(run.failures[:3]), recipe=found)
+        if valid is False:
             break
-    if worst is None:
-        return SeedEnded(seed, "unknown", (), "no fault happened in any of its runs", 0.0, 0, ())
-    recipe, run = worst
-    summary, found = ("", None) if run.valid is True else (run.verdict.summary, recipe if spec.guided else None)
-    failures = tuple(run.failures[:3])
-    return SeedEnded(seed, run.valid, tuple(run.broken), summary, seconds, messages, failures, runs, found)
+    return worst._replace(runs=runs, seconds=seconds, messages=messages)
 
 
 @dataclass
@@ -247,7 +253,8 @@ class Sweep:
                     tally.wall_s = time.monotonic() - began
                     self._watch(tally)
         except KeyboardInterrupt:
-            tally.troubles.append("it was interrupted")
+            lost = ", and searches that were under way do not count" if self._spec.guided else ""
+            tally.troubles.append(f"it was interrupted{lost}")
             pool.abandon()
         except ClusterGone as error:
             tally.troubles.append(f"the cluster is gone: {error}")

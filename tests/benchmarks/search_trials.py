@@ -2,6 +2,7 @@
 
 Each trial searches for one bug on one core until it finds it, or for `CENSORED_S` seconds of processor time.  Its line
 is added to `FILE` at once, and trials that are there are not run again: stop it at any time, and start it again later.
+After a change to the search or the core, empty the file.
 Trials run round by round, so the arms of a bug meet the same machine, and a part of the results is a fair sample.
 """
 
@@ -31,12 +32,14 @@ def planned() -> Iterator[tuple[str, str, int]]:
     """Bug, arm and number of every trial."""
     from node import bugs  # here, so that a worker has chosen the compiled modules by then
 
-    for number in range(HARD_TRIALS):
-        for bug in bugs.names():
-            if number < (HARD_TRIALS if bugs.about(bug).rare else EASY_TRIALS):
-                yield from ((bug, arm, number) for arm in (RANDOM, GUIDED))
-            if bug in ABLATED and number < ABLATION_TRIALS:
-                yield from ((bug, arm, number) for arm in ABLATIONS)
+    for turn in range(HARD_TRIALS):
+        yield from ((bug, arm, turn) for bug in bugs.names() if bugs.about(bug).rare for arm in (RANDOM, GUIDED))
+        number, odd = divmod(turn, 2)
+        if odd and number < ABLATION_TRIALS:
+            yield from ((bug, arm, number) for bug in ABLATED for arm in ABLATIONS)
+        elif not odd and number < EASY_TRIALS:
+            easy = [bug for bug in bugs.names() if not bugs.about(bug).rare]
+            yield from ((bug, arm, number) for bug in easy for arm in (RANDOM, GUIDED))
 
 
 def carry_out(bug: str, arm: str, number: int) -> SearchTrial:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import random
 import shlex
@@ -72,19 +73,25 @@ def test_a_run_that_leaves_another_is_the_same_up_to_the_instant_and_then_differ
     assert differ >= 25
 
 
-def test_a_fault_that_is_aimed_at_an_instant_begins_in_its_very_nanosecond() -> None:
-    late_ns = []
-    for departure, _, rng in departures(60):
-        recipe, after = mutation.leaving(departure, False, rng), departure.instant.after
-        assert recipe.schedule is not None
-        kept = {fault for fault, time in departure.course.began.items() if time <= departure.instant.at}
-        new = sorted((f for f in recipe.schedule.faults if f.id not in kept), key=lambda f: int(f.id[1:]))
-        if new and after is not None and new[0].when is not None and new[0].when.within_s != 1.5:
-            began = [op.time for op in recipe.run().ops if op.process == "nemesis" and op.value["fault"] == new[0].id]
-            late_ns.append(began[1] - departure.instant.at)
-    assert len(late_ns) >= 15
-    assert all(-1_000_000 < late <= 0 for late in late_ns)
-    assert late_ns.count(0) >= 0.8 * len(late_ns)
+def test_a_fault_that_is_aimed_at_an_instant_begins_right_after_its_feature_was_reached() -> None:
+    rng, outcomes = random.Random(2), []
+    for _ in range(8):
+        recipe, trace = mutation.fresh(THREE, rng), Trace()
+        for feature, departure in list(mutation.departures(recipe, recipe.run(watch=trace.watch).ops, trace))[::3]:
+            again, at = Trace(), departure.instant.at
+            ops = mutation.leaving(departure, False, rng).run(watch=again.watch).ops
+            hit = any(op.process == "nemesis" and op.type == "invoke" and op.time - at in (0, 1) for op in ops)
+            outcomes.append((again.reached.get(feature) == departure.instant, hit))
+    assert len(outcomes) >= 30
+    assert sum(reached for reached, _ in outcomes) >= 0.96 * len(outcomes)
+    assert sum(hit for _, hit in outcomes) >= 0.5 * len(outcomes)
+
+
+def test_what_the_first_election_reached_is_still_news_in_the_storm() -> None:
+    trace = Trace()
+    run = THREE.run(watch=trace.watch)
+    zero = next(op.time for op in run.ops if op.f == "phase")
+    assert min(instant.at for instant in trace.reached.values()) > zero
 
 
 def test_the_corpus_goes_back_to_what_is_rare_and_keeps_the_ways_with_the_fewest_faults() -> None:
@@ -137,7 +144,7 @@ def test_only_a_rare_bug_without_a_schedule_gets_a_guided_search_by_itself() -> 
         ([True, True], True, 2, None),
         ([True, "unknown", True, "unknown"], "unknown", 4, 1),
         (["unknown", True, False, True], False, 3, 2),
-        ([], "unknown", 1, None),
+        ([True, "raised", True], "unknown", 3, 1),
     ],
 )
 def test_a_seed_ends_as_the_worst_run_of_its_search(
@@ -147,6 +154,7 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
     without_faults = THREE._replace(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
     real = {True: valid.run(), "unknown": without_faults.run(), False: valid._replace(bug="half-quorum").run()}
     assert all(run.valid == verdict for verdict, run in real.items())
+    real["raised"] = dataclasses.replace(real[True], failures=["n1: the core failed: KeyError"])
     monkeypatch.setattr(search, "runs", lambda base: [(RunRecipe(n, 3), real[v]) for n, v in enumerate(verdicts)])
     [ended] = run_batch(Batch(SweepSpec(3, guided=True), (9,))).ended
     assert (ended.seed, ended.valid, ended.runs) == (9, ends_as, runs)
@@ -178,7 +186,6 @@ def test_a_bug_that_random_seeds_miss_is_found_and_its_folder_repeats_it_byte_fo
     ("words", "why"),
     [
         (["--seed", "4"], "Give --seeds 4:5."),
-        (["--time-limit", "40"], "Leave out --time-limit."),
         (["--schedule", "tests/lab/schedules/one-cut.json"], "Leave out --schedule."),
     ],
 )

@@ -131,7 +131,9 @@ def _trigger(instant: Instant, zero: int) -> tuple[float, When] | None:
     # If the event came twice within a millisecond, the fault takes the first, and is early by less than that.
     at_s = min(max(0.0, _next_ms(after.before - zero)), (after.at - zero) // MS / 1000)
     within_s = round((after.at - zero) / SECOND - at_s + 0.5, 1)
-    return at_s, When(after.event, after_ms=(instant.at - after.at) / MS, within_s=min(within_s, 60))
+    # A timer for the very nanosecond would come before the step that reaches the feature.
+    after_ns = instant.at - after.at + (instant.at > after.at)
+    return at_s, When(after.event, after_ms=after_ns / MS, within_s=min(within_s, 60))
 
 
 def _add_later(faults: list[Fault], count: int, at_s: float, knobs: Knobs, rng: random.Random) -> None:
@@ -152,7 +154,7 @@ def _add(faults: list[Fault], at_s: float, when: When | None, knobs: Knobs, rng:
     targets = REPORTER if when is not None and rng.random() < 0.5 else rng.choice(TARGETS)
     shape = rng.choice(SHAPES) if kind.shaped else ""
     fault = Fault(f"f{number}", kind.name, at_s, _length_s(rng), targets, shape, kind.draw(rng, card.variant), when)
-    if len(kind.parts(fault, 3)) == 1:  # a fault of several parts cannot wait for an event
+    if len(kind.parts(fault, 3)) == 1:  # the search puts faults in a row by itself
         faults.append(fault)
 
 

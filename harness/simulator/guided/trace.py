@@ -9,7 +9,7 @@ The model.  Whenever a server reports a state or stops, the ensemble is reduced 
 Servers are sorted, and no epoch or zxid appears.  So the same situation in another epoch, with other servers, is no
 news.  Disks come first because they outlast every fault: a bug that needs many faults builds its case there.
 
-Each mark (`harness.simulator.marks`) is a feature, too.
+Each mark (`harness.simulator.marks`) is a feature, too, at the first report after it.
 
 Example: n1 has promised the next epoch and died; n2 and n3 look for a leader, and n3 lacks a transaction.
 
@@ -51,7 +51,7 @@ class Instant(NamedTuple):
 
 
 class Trace:
-    """Give `watch` to `simulate`.  Only the storm is traced, since no fault may begin after it."""
+    """Give `watch` to `simulate`.  Only the storm is traced, since no fault may begin before or after it."""
 
     def __init__(self) -> None:
         self.reached: dict[Feature, Instant] = {}
@@ -59,7 +59,8 @@ class Trace:
         self._doing: dict[str, tuple[str, str]] = {}
         self._came: dict[str, int] = {}
         self._last: Occurrence | None = None
-        self._marks = 0
+        self._marks: dict[str, int] = {}
+        self._storming = False
 
     def watch(self, world: World, host: str, f: str, value: Any) -> None:
         if not world.stormy:
@@ -72,10 +73,13 @@ class Trace:
         else:
             return
         instant = Instant(world.now, self._last)
-        self.reached.setdefault(self._feature(world), instant)
-        if len(world.marks) > self._marks:
-            self.reached.update({(mark, None): instant for mark in list(world.marks)[self._marks :]})
-            self._marks = len(world.marks)
+        if self._storming:
+            self.reached.setdefault(self._feature(world), instant)
+            for mark, _ in sorted(world.marks.items() - self._marks.items()):
+                self.reached.setdefault((mark, None), instant)
+        else:  # the schedule begins when all serve
+            self._storming = sum(phase == "broadcast" for _, phase in self._doing.values()) == len(world.hosts)
+        self._marks = world.marks.copy()
 
     def _note_event(self, now: int, line: str) -> None:
         for event, texts in EVENTS.items():
