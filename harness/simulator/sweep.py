@@ -9,7 +9,7 @@ run is a function of its seed, so a failing one is simply run again here to keep
     seed is `unknown`, and the sweep with it.
 3.  A cluster that is gone (no scheduler, or no worker left) ends the sweep: what was counted is said, and it is
     `unknown`.
-4.  Invalid beats unknown beats valid.  A run in which the core raised is not valid, though a restart hid that.
+4.  Invalid beats unknown beats valid.  A run in which a server failed is unknown at best, as in a campaign.
 5.  The canary.  A planted bug is run over some of the seeds (`CANARY`).  If it is not found, the harness is blind, and
     the verdict is unknown, whatever else was seen.
 6.  In a guided sweep each seed is a search of many runs (`harness.simulator.guided`), and ends as the worst of them.
@@ -127,8 +127,8 @@ def counts_as(run: SimulatedRun) -> tuple[Valid, str]:
     """What a sweep makes of a run, and why, unless it is valid."""
     if run.valid is not True:
         return run.valid, run.verdict.summary
-    if any("the core failed" in failure for failure in run.failures):
-        return "unknown", "every promise was kept, but the core failed"
+    if run.failures:
+        return "unknown", "every promise was kept, but a server failed by itself"
     return True, ""
 
 

@@ -17,7 +17,7 @@ class CountsOldVotes(Server):
     """Votes of earlier rounds count as if they were of this one (ktoso/akka-raft#45, xnnyygn/xraft#33)."""
 
     bitten = 0
-    """Steps in which the bug made a difference.  With none, the exploration shows nothing."""
+    """Steps in which the bug made a difference."""
 
     def on_looking_vote(self, sid: int, n: Notification) -> None:
         CountsOldVotes.bitten += n.round < self.round
@@ -36,23 +36,29 @@ class JoinsForItself(Server):
 
 
 Hidden = type[CountsOldVotes | JoinsForItself]
-BOUNDS = ((ExplorationBounds(crashes=1, epochs=2), 1), (ExplorationBounds(partitions=1, epochs=2), 0))
-"""Each with its number of reorderings."""
+TWO = ExplorationBounds(servers=2, crashes=1, epochs=2)
+EXPLORED: list[tuple[Hidden, ExplorationBounds, int | None]] = [
+    (CountsOldVotes, TWO, None),
+    (CountsOldVotes, ExplorationBounds(crashes=1, epochs=2), 0),
+    (CountsOldVotes, ExplorationBounds(partitions=1, epochs=2), 0),
+    (JoinsForItself, TWO, None),
+    (JoinsForItself, ExplorationBounds(crashes=1, epochs=2, writes=1), 0),
+]
+"""Each with its number of reorderings; None is every order."""
 
 
-def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int) -> Exploration:
-    """Raises AssertionError if a promise is broken."""
+def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int | None) -> Exploration:
+    """Raises AssertionError if a promise is broken, or if the bug never made a difference."""
     bug.bitten = 0
     search = Exploration(Ensembles(bounds, bug))
     search.run(lambda way: Retelling(search.ensembles, None).retell(way).valid is False, lambda: True, reorderings)
     assert search.found is None
     assert search.longest_ms <= CONVERGENCE_MS
     assert search.settled
+    assert bug.bitten, "these bounds do not reach the bug"
     return search
 
 
 if __name__ == "__main__":
-    for hidden in (CountsOldVotes, JoinsForItself):
-        for within, late in BOUNDS:
-            states = explored(hidden, within, late).states
-            print(f"{hidden.__name__}, {within}, {late} reorderings: {states:,} states, bitten {hidden.bitten} times")
+    for hidden, within, late in EXPLORED:
+        print(f"{hidden.__name__}, {within}, reorderings={late}: {explored(hidden, within, late).states:,} states")
