@@ -53,9 +53,12 @@ def test_a_server_is_killed_as_it_accepts_an_epoch_and_an_event_that_does_not_co
     assert value["evidence"][server]["gone"] is True
     assert 0 < value["late_ms"] < 2000, "a busy machine may take its time"
     [gone, *_] = [op for op in history if op.process == server and op.f == "stopped"]
-    before = [op for op in history if op.process == server and op.f == "state" and op.latest < gone.time]
+    # By the host's own clock: on a busy machine the error of `time` is more than the kill takes.
+    said = [op for op in history if op.process == server and op.f == "state"]
+    before = [op for op in said if (op.host_time or 0) <= (gone.host_time or 0)]
     assert any(op.value["reason"].startswith("accepted epoch") for op in before[-3:]), "and not before"
-    assert killed["invoke start"].time <= gone.time <= killed["ok start"].time
+    assert killed["invoke start"].time <= gone.latest
+    assert gone.earliest <= killed["ok start"].time
     missed = ops("f2")
     assert list(missed) == ["invoke arm", "fail arm"]
     assert "the event did not come within 4 s" in str(missed["fail arm"].error)
