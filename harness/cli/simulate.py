@@ -333,7 +333,9 @@ def _many(
         workers = _dask_workers(scheduler)
     sweep = Sweep(keeper.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
     if keeper.spec.guided:
-        progress.say(f"each seed is a guided search of {RUNS:,} runs, and counts when it ends: in about a minute")
+        progress.say(
+            f"each seed is a guided search of {counted(RUNS, 'run')}, and counts when it ends: in about a minute"
+        )
     progress.begin(len(numbers) if isinstance(numbers, range) else None, until_s)
     try:
         tally = sweep.run()

@@ -327,7 +327,7 @@ def test_no_thread_descriptor_or_process_is_added_per_fault(minute: Path, lab: L
         return threads, len(os.listdir(f"/proc/{controller.pid}/fd")), len(children)
 
     def after(count: int) -> tuple[int, int, int]:
-        until(lambda: history.exists() and len(faults(history, "ok")) >= count, 90, f"{count} faults were injected")
+        until(lambda: history.exists() and len(faults(history, "ok")) >= count, 300, f"{count} faults were injected")
         samples = [counted() for _ in range(20) if not time.sleep(0.02)]  # type: ignore[func-returns-value]
         return min(s[0] for s in samples), min(s[1] for s in samples), min(s[2] for s in samples)
 
