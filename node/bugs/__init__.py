@@ -5,7 +5,7 @@
 A file's class `Bug` is a subclass of `Server` that overrides as little as possible.  Beside it stand `ORIGIN`, the
 issues or papers that the bug is known from, and `PROMISE`, the checker that must find it out.  The docstring says in
 its first line what is wrong, and then what comes of it.  A bug may break other promises as well.  `RARE = True`
-marks a bug that random seeds do not find within a minute; guided search does.
+marks a bug that only guided search found at first: random seeds need many hundreds of runs for it, or thousands.
 """
 
 from __future__ import annotations

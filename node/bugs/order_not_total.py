@@ -1,7 +1,8 @@
 """The order of votes compares server ids even if the epochs differ, so two votes can beat each other.
 
 A misplaced parenthesis.  It shows when two servers have the same last transaction, and the one with the higher id
-missed an epoch in which nothing was written.  They exchange their votes for ever.
+missed an epoch in which nothing was written.  That one is elected again and again, and the other is ahead of it and
+cannot follow.  Or they swap their votes faster and faster, until the simulator ends the run as unknown.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ import math
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
-from statistics import NormalDist
+from statistics import NormalDist, geometric_mean, median
 from typing import NamedTuple
 
 from harness.simulator import trials
@@ -72,6 +72,15 @@ def compared(tried: Tried, pairs: Sequence[tuple[str, str]]) -> list[Comparison]
     return [Comparison(*pair, a12, p) for pair, (a12, _), p in zip(pairs, tests, ps, strict=True)]
 
 
+def slower_by(tried: Tried, names: Sequence[str]) -> float:
+    """Guided search's median time against that of random seeds: the geometric mean over these bugs."""
+
+    def median_s(bug: str, arm: str) -> float:
+        return min(median(times_s(tried[bug, arm])), CENSORED_S)
+
+    return geometric_mean(median_s(bug, GUIDED) / median_s(bug, RANDOM) for bug in names)
+
+
 def _table(tried: Tried, pairs: Sequence[tuple[str, str]], planned: int) -> str:
     def cells(of: Sequence[SearchTrial]) -> str:
         return f"{sum(one.found for one in of)} of {len(of)} | {median_in_words(of)}"
@@ -119,6 +128,8 @@ goes back to all features equally often.
 {_table(tried, [(bug, arm) for bug in ABLATED for arm in ABLATIONS], ABLATION_TRIALS)}
 
 ## The easy bugs
+
+Over all of them, guided search takes {slower_by(tried, EASY):.2f} times as long as random seeds (geometric mean).
 
 {_table(tried, [(bug, RANDOM) for bug in EASY], EASY_TRIALS)}
 """

@@ -10,6 +10,7 @@ import pytest
 from harness.simulator import trials
 from harness.simulator.trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, times_s
 from tests.benchmarks import search_results as results
+from tests.benchmarks.search_trials import planned
 
 TRIED = trials.read(results.ROOT / trials.FILE)
 NEVER = math.inf
@@ -22,9 +23,15 @@ def test_guided_search_finds_the_hard_bugs_three_times_as_fast_in_the_median() -
 
 
 @pytest.mark.benchmark
-def test_guided_search_loses_on_no_easy_bug_beyond_noise() -> None:
-    rows = results.compared(TRIED, [(bug, RANDOM) for bug in results.EASY])
-    assert [row.bug for row in rows if row.outcome == "guided loses"] == []
+def test_guided_search_is_no_slower_on_the_easy_bugs_beyond_noise() -> None:
+    """Over all of them: ten trials of a single bug would not show even a factor of five."""
+    assert results.slower_by(TRIED, results.EASY) <= 1.25
+
+
+@pytest.mark.benchmark
+def test_all_trials_were_run() -> None:
+    done = {(one.bug, one.arm, one.number) for arm in TRIED.values() for one in arm}
+    assert len({*planned()} - done) == 0, "`make search` runs the others"
 
 
 def test_the_page_and_its_picture_show_the_trials_that_are_kept() -> None:

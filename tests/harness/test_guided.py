@@ -1,4 +1,4 @@
-"""Guided search: it goes back to the very instant, finds what random seeds miss, and accuses no correct server."""
+"""Guided search: it goes back to the very instant, finds a rare bug, and accuses no correct server."""
 
 from __future__ import annotations
 
@@ -164,7 +164,7 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
 # ---- the command -----------------------------------------------------------------------------------------------------
 
 
-def test_a_bug_that_random_seeds_miss_is_found_and_its_folder_repeats_it_byte_for_byte(
+def test_a_rare_bug_is_found_and_its_folder_repeats_it_byte_for_byte(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     words = ["--search", "guided", "--bug", "current-epoch-before-history", "--servers", 3, "--seeds", "0:1"]
