@@ -132,7 +132,7 @@ class UsualReports:
         if sid is None or (f != "state" and f != "stored") or op.type != "info":  # noqa: PLR1714 - faster
             return False
         value = op.value
-        if type(value) is not State:
+        if type(value) is not State and type(value) is not OnDisk:
             try:
                 op.value = value = msgspec.convert(value, _of_server[f], str_keys=True)
             except msgspec.ValidationError:

@@ -18,13 +18,13 @@ import msgspec
 
 from checker.history import Op, Process
 from checker.history.op import decode_lines
-from checker.vocabulary import NO_HOSTS, RunOp, State
+from checker.vocabulary import NO_HOSTS, OnDisk, RunOp, State
 
 REPORT_BYTES = 170
 """Mean length of a line above which reports outweigh the rest.  A client's op has 110 bytes, a state 300 to 700."""
 
-_STATE = b'"f":"state"'
-"""A hint only: a decoder refuses what is not for it."""
+_STATE, _STORED = b'"f":"state"', b'"f":"stored"'
+"""Hints only: a decoder refuses what is not for it."""
 
 P = TypeVar("P", bound=Process)
 F = TypeVar("F", bound=str)
@@ -45,15 +45,18 @@ class Decoding:
     """`decode_lines` is for `History.decode_lines`."""
 
     def __init__(self, run: RunOp) -> None:
-        self._of_any, self._of_states = _decoders(frozenset(run.ensemble))
+        self._of_any, self._of_states, self._of_disks = _decoders(frozenset(run.ensemble))
         self._bytes = self._ops = 0
 
     def decode_lines(self, lines: bytes) -> list[Op]:
-        """An op for each line; a `state` may have its typed value.  Raises one of `NO_OP`."""
+        """An op for each line; a `state` or `stored` may have its typed value.  Raises one of `NO_OP`."""
         # Text that is skipped is not checked for UTF-8.
         if self._bytes > REPORT_BYTES * self._ops and lines.isascii():
-            state, other = self._of_states.decode, self._of_any.decode
-            ops = [state(line) if line.find(_STATE) > 0 else other(line) for line in io.BytesIO(lines)]
+            state, stored, other = self._of_states.decode, self._of_disks.decode, self._of_any.decode
+            ops = [
+                state(line) if line.find(_STATE) > 0 else stored(line) if line.find(_STORED) > 0 else other(line)
+                for line in io.BytesIO(lines)
+            ]
         else:
             ops = decode_lines(lines, self._of_any)
         self._bytes += len(lines)
@@ -62,12 +65,13 @@ class Decoding:
 
 
 @functools.lru_cache(maxsize=100)
-def _decoders(hosts: frozenset[str]) -> tuple[msgspec.json.Decoder[Op], msgspec.json.Decoder[Op]]:
-    """One for any op, and one for a `state`.  They know the names of the hosts, and so make no copies of them."""
+def _decoders(hosts: frozenset[str]) -> tuple[msgspec.json.Decoder[Op], ...]:
+    """For any op, for `state` and for `stored`.  They know the names of the hosts, and so make no copies of them."""
     one_of: Any = Literal
     narrow: Any = _NarrowOp
     host = one_of[tuple(hosts)]
     return (
         msgspec.json.Decoder(narrow[int | one_of[(*NO_HOSTS, *hosts)], str, Any, host]),
         msgspec.json.Decoder(narrow[host, Literal["state"], State, host]),
+        msgspec.json.Decoder(narrow[host, Literal["stored"], OnDisk, host]),
     )

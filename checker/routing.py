@@ -8,8 +8,8 @@ Two orders, because clients run in the controller and share its clock, while rep
 controller divides the ops of clients: those that follow a `phase` belong to it.
 
 Clients' ops are nearly all of a history, so `durability` takes them many at a time, in one loop (`feed_clients`).  The
-others wait until there are `TOGETHER` of them.  One by one, each would find the processor's caches cold; many more
-would not fit into them.  No verdict depends on how many ops come at a time.
+others wait until there are `TOGETHER` of them, which takes some 25 MB.  With 4,000 at a time, a history of many groups
+took a tenth longer on a busy machine.  No verdict depends on how many ops come at a time.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ PROMISES: tuple[Callable[[Availability], Promise], ...] = (
 )
 """In the order of `checker.names`."""
 
-TOGETHER = 4000
+TOGETHER = 50_000
 """Number of ops of servers, nemesis and controller after which those that are old enough go to the promises."""
 
 

@@ -165,12 +165,15 @@ class Proof(msgspec.Struct, gc=False):
     """Its own current epoch and last zxid when it was elected."""
 
 
-class State(msgspec.Struct, gc=False):
-    """f `state`: a server's state after a transition.  Null: the system does not report it."""
+class State(msgspec.Struct, gc=False, kw_only=True):
+    """f `state`: a server's state after a transition.  Null: the system does not report it.
 
-    role: Role
-    sid: int | None = None
+    The fields are nearly in the order in which servers write them, since msgspec finds the next field fastest.
+    """
+
     group: str | None = None
+    sid: int | None = None
+    role: Role
     phase: ServerPhase | None = None
     round: int | None = None
     leader: int | None = None
@@ -179,9 +182,9 @@ class State(msgspec.Struct, gc=False):
     last_zxid: int | None = None
     epoch: Count | None = None
     established: bool | None = None
-    granted: Granted | None = None
     evidence: Proof | None = None
     """A leader's; that of other servers is dropped, since ops that wait for their order fill the memory."""
+    granted: Granted | None = None
 
     @property
     def is_established(self) -> bool:
@@ -210,7 +213,7 @@ class Stopped(msgspec.Struct):
     code: int | None = None
 
 
-class OnDisk(msgspec.Struct):
+class OnDisk(msgspec.Struct, gc=False):
     """f `stored`: what the server's disk held when the host's injector read it."""
 
     sid: int | None = None

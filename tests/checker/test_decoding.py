@@ -10,7 +10,7 @@ from checker.decoding import Decoding
 from checker.history import HistoryError
 from checker.history.op import decode_lines
 from checker.verdict import check
-from checker.vocabulary import EnsembleSettings, RunOp, ServerEntry, State
+from checker.vocabulary import EnsembleSettings, OnDisk, RunOp, ServerEntry, State
 from tests.checker.random_histories import random_history
 from tests.checker.story import good
 
@@ -37,6 +37,12 @@ def test_states_are_decoded_to_their_type_once_they_are_the_bulk() -> None:
     assert [type(decoding.decode_lines(line % (200 * b"x"))[0].value) for _ in range(2)] == [dict, State]
 
 
+def test_what_a_disk_held_is_decoded_to_its_type_too() -> None:
+    line = b'{"index":1,"time":1,"process":"n1","type":"info","f":"stored","value":{"sid":1,"file":"%s"}}\n'
+    decoding = Decoding(RunOp({"n1": ServerEntry(1)}, EnsembleSettings()))
+    assert [type(decoding.decode_lines(line % (200 * b"x"))[0].value) for _ in range(2)] == [dict, OnDisk]
+
+
 def test_random_histories_get_the_same_verdict(tmp_path: Path) -> None:
     for seed in range(200):
         random_history(seed).write(tmp_path / "h.jsonl")
@@ -61,6 +67,11 @@ def test_random_histories_get_the_same_verdict(tmp_path: Path) -> None:
         (b'"n3","type":"info","f":"state"', b'"n9","type":"info","f":"state"'),
         (b'"f":"partition","value":{', b'"f":"partition","value":{"f":"state","role":"LOOKING",'),
         (b'"f":"state"', b'"f": "state"'),
+        (b'"f":"state","value":{', b'"f":"stored","value":{'),
+        (b'"f":"state","value":{', b'"f":"stored","value":{"group":"orders",'),
+        (b'"f":"state","value":{"sid":1,', b'"f":"stored","value":{"sid":2,'),
+        (b'"f":"state","value":{', b'"f":"stored","value":{"granted":{"epoch":-1,"to":1},'),
+        (b'"n3","type":"info","f":"state"', b'"n3","type":"ok","f":"stored"'),
         (b'\n{"index":9,', b'\n\n{"index":9,'),
         (b'\n{"index":9,', b'{"index":9,'),
         (b'"f":"partition","value":{', b'"f":"state","value":{"role":"LOOKING",'),
