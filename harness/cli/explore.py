@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import gc
 import json
 import re
@@ -18,13 +20,16 @@ import click
 from checker.counted import counted
 from harness import HarnessError, UsageError
 from harness.cli.durations import Duration
-from harness.cli.options import RESULTS
+from harness.cli.options import RESULTS, dask_workers
+from harness.explore import workers
 from harness.explore.ensemble import Ensembles, ExplorationBounds
 from harness.explore.retelling import NAME, Retelling, keep
-from harness.explore.search import CONVERGENCE_MS, NEVER_MS, Exploration, memory
+from harness.explore.search import CONVERGENCE_MS, Exploration, Place
+from harness.explore.shard import NEVER_MS
 from harness.results import exits
 from harness.results import folder as folders
 from harness.runs import signals
+from harness.simulator.sweep import ClusterGone
 from node import bugs
 from node.protocol.server import Server
 
@@ -57,7 +62,11 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic in new version
 )
 @click.option("--bug", default="", metavar="NAME", show_default=False, help="Plant this bug in every server.")
 @click.option("--until", metavar="10m", type=Duration(), help="Stop after this long. Default: no limit.")
-@click.option("--memory", "memory_max", metavar="4G", type=Size(), default="4G", help="Stop above this much memory.")
+@click.option(
+    "--memory", "memory_max", metavar="4G", type=Size(), default="4G", help="Stop when all processes hold this much."
+)
+@click.option("--jobs", type=click.IntRange(1, 256), default=1, help="Number of processes.")
+@click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
 @click.option(
     "--resume", metavar="FILE", type=click.Path(path_type=Path), help="Continue an exploration that was stopped."
 )
@@ -76,6 +85,8 @@ def explore(
     bug: str,
     until: float | None,
     memory_max: int,
+    jobs: int,
+    scheduler: str | None,
     resume: Path | None,
     results: Path,
     as_json: bool,
@@ -99,26 +110,46 @@ def explore(
             raise UsageError(
                 f"--{given[0]}: the exploration in {resume} has its own", remedy=f"Leave out --{given[0]}."
             )
-        exploration = _load(resume)
-    else:
-        if bug and bug not in bugs.names():
-            raise UsageError(f"--bug {bug}: there is no such bug", remedy=f"There are: {', '.join(bugs.names())}.")
-        bounds = ExplorationBounds(servers, crashes, partitions, epochs, writes)
-        exploration = Exploration(Ensembles(bounds, bugs.load(bug) if bug else Server, bug))
+    elif bug and bug not in bugs.names():
+        raise UsageError(f"--bug {bug}: there is no such bug", remedy=f"There are: {', '.join(bugs.names())}.")
+    if scheduler and _is_given(ctx, "jobs"):
+        raise UsageError("--jobs: with --scheduler, each worker of the cluster is one job", remedy="Leave out --jobs.")
+    place = _place(jobs, scheduler)
+    try:
+        if resume is not None:
+            exploration = _load(resume, place)
+        else:
+            bounds = ExplorationBounds(servers, crashes, partitions, epochs, writes)
+            exploration = Exploration(Ensembles(bounds, bugs.load(bug) if bug else Server, bug), place)
+    except (workers.ShardLost, ClusterGone) as error:
+        raise HarnessError(f"the exploration cannot begin: {error}") from None
     watch = _ExplorationWatch(exploration, reorderings, until, memory_max, quiet)
-    watch.run()
-    result = _result(exploration, watch, results, resume)
+    with contextlib.closing(exploration), signals.handled(signals.ENDING, watch.interrupted):
+        watch.run()
+        result = _result(exploration, watch, results, resume)
+    if "resume" in result:  # the file has the bounds of the ensemble, and nothing else
+        again = ["onethrone", "explore", "--resume", result["resume"]]
+        for name, value in (("reorderings", reorderings), ("jobs", jobs), ("scheduler", scheduler)):
+            again += [f"--{name}", str(value)] if _is_given(ctx, name) else []
+        result["continue"] = shlex.join(again)
     click.echo(json.dumps(result) if as_json else "\n".join(_in_words(result)))
     return exits.of(result["valid"])
+
+
+def _place(jobs: int, scheduler: str | None) -> Place:
+    if scheduler:
+        dask_workers(scheduler)
+        return functools.partial(workers.on_cluster, scheduler=scheduler)
+    return functools.partial(workers.in_processes, count=jobs) if jobs > 1 else workers.in_this_process
 
 
 def _is_given(ctx: click.Context, name: str) -> bool:
     return ctx.get_parameter_source(name) not in (None, click.core.ParameterSource.DEFAULT)
 
 
-def _load(file: Path) -> Exploration:
+def _load(file: Path, place: Place) -> Exploration:
     try:
-        return Exploration.load(file)
+        return Exploration.load(file, place)
     except OSError as error:
         raise UsageError(f"{file}: cannot be read: {error.strerror}") from None
 
@@ -136,6 +167,8 @@ class _ExplorationWatch:
         self.quiet = quiet
         self.stopped = ""
         """Why, in words."""
+        self.lost = False
+        """A shard is lost, so nothing can be saved."""
         self.began = self.said_at = time.monotonic()
 
     def run(self) -> None:
@@ -143,13 +176,18 @@ class _ExplorationWatch:
         gc.freeze()
         gc.disable()  # no state refers to itself, and there are millions
         try:
-            with signals.handled(signals.ENDING, self._interrupted):
-                self.exploration.run(self._is_broken, self._go_on, self.reorderings)
+            if self.exploration.run(self._is_broken, self._go_on, self.reorderings):
+                self.stopped = ""  # it was done before it heard the signal
+        except workers.ShardLost as error:
+            self.lose(error)
         finally:
             gc.enable()
 
-    def _interrupted(self, number: int, frame: FrameType | None) -> None:
-        self.stopped = "interrupted"
+    def lose(self, error: workers.ShardLost) -> None:
+        self.stopped, self.lost = str(error), True
+
+    def interrupted(self, number: int, frame: FrameType | None) -> None:
+        self.stopped = self.stopped or "interrupted"
 
     def _is_broken(self, choices: list[int]) -> bool:
         return Retelling(self.exploration.ensembles, None).retell(choices).valid is False
@@ -158,7 +196,7 @@ class _ExplorationWatch:
         now = time.monotonic()
         if self.until_s is not None and now - self.began > self.until_s:
             self.stopped = self.stopped or f"{self.until_s:g} s are over"
-        elif memory() > self.memory_max:
+        elif self.exploration.memory > self.memory_max:
             self.stopped = self.stopped or f"it takes more than {self.memory_max / 2**30:g} GB of memory"
         if not self.quiet and now - self.said_at >= LINE_EVERY_S:
             self.said_at = now
@@ -180,16 +218,17 @@ def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, r
         "bounds": ensembles.bounds._asdict(),
         "bug": ensembles.bug or None,
         "complete": complete,
-        "every_order": not exploration.waiting,
+        "every_order": bool(exploration.states) and not exploration.waiting,
         "reorderings": exploration.explored,
         "states": exploration.states,
         "transitions": exploration.transitions,
         "depth": exploration.deepest,
         "settled": exploration.settled,
         "waiting": exploration.waiting,
-        "beyond": ensembles.beyond,
+        "beyond": exploration.beyond,
         "dismissed": exploration.dismissed,
         "longest_without_leader_s": exploration.longest_ms / 1000 if exploration.longest_ms < NEVER_MS else None,
+        "jobs": exploration.shards,
         "core_s": round(exploration.seconds, 2),
         "wall_s": round(time.monotonic() - watch.began, 2),
         "transitions_per_core_s": round(exploration.transitions / (exploration.seconds or 1)),
@@ -200,7 +239,12 @@ def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, r
     elif complete:
         result["valid"] = True if exploration.settled and exploration.longest_ms <= CONVERGENCE_MS else "unknown"
     else:
-        result["resume"] = str(_save(exploration, results, resumed))
+        try:
+            saved = resumed if watch.lost else _save(exploration, results, resumed)
+        except workers.ShardLost as error:
+            watch.lose(error)
+            saved = resumed
+        result |= {"stopped": watch.stopped, "lost": watch.lost} | ({"resume": str(saved)} if saved else {})
     return result
 
 
@@ -251,12 +295,14 @@ def _in_words(result: dict[str, Any]) -> list[str]:
             first.append(f"Once nothing more goes wrong, a majority has a leader within {longest_s:.1f} s.")
     else:
         first = [f"Incomplete: {result['stopped']}. Bounds: {within}. Explored so far: {orders}."]
+        if result["lost"]:
+            first.append("The states that this command found could not be saved.")
     figures = (
         f"{counted(result['states'], 'state')}, {counted(result['transitions'], 'transition')}, "
         f"up to {counted(result['depth'], 'step')} deep, in {result['wall_s']:.1f} s"
     )
     last = [f"{result['run']}/report.html"] if "run" in result else []
-    last += [f"continue: onethrone explore --resume {shlex.quote(result['resume'])}"] if "resume" in result else []
+    last += [f"continue: {result['continue']}"] if "continue" in result else []
     return [*first, figures, *last]
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from harness import UsageError
 from harness.hosts.ssh import SSH_TRANSPORTS
 from harness.results import files
 
@@ -68,3 +69,15 @@ class RunPath(click.Path):
         if not known:
             click.echo(f"onethrone: unpacked into {folder}", err=True)
         return folder
+
+
+def dask_workers(scheduler: str) -> int:
+    """How many tasks the cluster of `--scheduler` runs at once.  Raises UsageError."""
+    from harness.simulator.sweep import ClusterGone, workers_of
+
+    try:
+        return workers_of(scheduler)
+    except ImportError:
+        raise UsageError("--scheduler needs Dask", remedy="Install it: pip install 'onethrone[dask]'") from None
+    except ClusterGone as error:
+        raise UsageError(f"--scheduler {scheduler}: {error}", remedy="Start one with `dask scheduler`.") from None

@@ -17,7 +17,7 @@ import msgspec
 from checker.counted import counted
 from harness import HarnessError, UsageError
 from harness.cli.durations import Duration
-from harness.cli.options import RESULTS, RunPath
+from harness.cli.options import RESULTS, RunPath, dask_workers
 from harness.results import exits
 from harness.results import folder as folders
 from harness.results.explained import Explained
@@ -330,7 +330,7 @@ def _many(
         raise UsageError(f"--seeds {seeds} has no end", remedy="Give --seeds A:B, or how long with --until.")
     keeper.check_place()
     if scheduler:
-        workers = _dask_workers(scheduler)
+        workers = dask_workers(scheduler)
     sweep = Sweep(keeper.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
     if keeper.spec.guided:
         progress.say(
@@ -442,14 +442,3 @@ def _seeds(text: str) -> range | _Endless:
     if not first < int(match[2]):
         raise UsageError(f"--seeds {text}: there is no seed from {first} up to {match[2]}")
     return range(first, int(match[2]))
-
-
-def _dask_workers(scheduler: str) -> int:
-    from harness.simulator.sweep import ClusterGone, workers_of
-
-    try:
-        return workers_of(scheduler)
-    except ImportError:
-        raise UsageError("--scheduler needs Dask", remedy="Install it: pip install 'onethrone[dask]'") from None
-    except ClusterGone as error:
-        raise UsageError(f"--scheduler {scheduler}: {error}", remedy="Start one with `dask scheduler`.") from None

@@ -12,12 +12,20 @@ and what is left of the bounds.  `ways` gives all that can happen next.  The rul
 4.  A server dies at any time, between any two effects, and starts again at any time.
 5.  Of all ways on, the first is the *usual* one.  To take another one is a *reordering*.  A fault is none, nor is its
     end while nothing else is going on.  The search takes the states of few reorderings first.
+6.  Messages to different servers commute.  Where two of them are both reorderings, only one order is tried: the lower
+    sid first.  After a message to n3, one that was waiting for n1 is *asleep* (Godefroid's sleep sets, one step deep):
+
+        s ---- to n1 ----> a ---- to n3 ----> t         tried
+        s ---- to n3 ----> b - - -to n1 - - > t         left out
+
+    No state is lost, and none takes more reorderings.  The way left out takes two; the other takes at most two.  If
+    its second step is asleep in turn, then the same holds for a higher sid, and there is a highest.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from itertools import chain
+from collections.abc import Callable, Iterator
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 import msgspec
@@ -31,6 +39,7 @@ from harness.explore.local import (
     CUT,
     DIAL,
     DIES,
+    DOWN,
     ESTABLISHED,
     GONE,
     HEAL,
@@ -86,11 +95,27 @@ class Way(msgspec.Struct, gc=False):
     all).  Acts of sid 0 are the world's: (0, (LATER, ns)), (0, (CUT, servers)), (0, (HEAL,)); a death is
     (sid, (DIES,), 0)."""
 
-    reorderings: int
     state: State
-    acts: tuple[tuple[Any, ...], ...]
-    wrong: str
+    acts: tuple[tuple[Any, ...], ...] = ()
+    wrong: str = ""
+    asleep: int = 0
+    """The messages that need not be tried next, as the sum of their `bit`."""
     usual: bool = False
+
+
+Due = tuple[Callable[[State, int, Any], Way], int, Any, int, int]
+"""What can happen without a fault and before time passes: a function of a state and the next two that makes the way.
+Of a message on an open connection, its receiver's sid and its `bit` follow; otherwise 0 and 0."""
+
+
+def bit(sid: int, label: int) -> int:
+    """Names the next message that this server gets on this connection.  Other servers' steps do not change labels."""
+    return 1 << 8 * label + sid
+
+
+def asleep_after(sid: int, due: list[Due]) -> int:
+    """Which of the messages that are due are asleep when one was delivered to this server out of turn."""
+    return sum([message for _, _, _, receiver, message in due if receiver < sid])
 
 
 class Ensembles:
@@ -122,12 +147,16 @@ class Ensembles:
         self._deaths: list[Way] = []
         self._cuts = [2 * side for side in range(1, 1 << (bounds.servers - 1))]
 
+    def anew(self) -> Ensembles:
+        """The same, with nothing worked out yet."""
+        return Ensembles(self.bounds, self.steps.server_class, self.bug)
+
     def first(self) -> Way:
         """All servers have started, and nothing has arrived yet."""
         bounds = self.bounds
         servers = tuple(self.steps.newcomer(sid) for sid in range(1, bounds.servers + 1))
         state: State = (servers, (), (bounds.crashes, bounds.partitions, bounds.writes, 0, (), 0))
-        way = Way(0, state, (), "")
+        way = Way(state)
         for sid in range(1, bounds.servers + 1):
             way = self._step(way, sid, (START,))
         self._deaths = []
@@ -147,43 +176,49 @@ class Ensembles:
         return len(held) > 1 or any(acknowledged >> value & 1 and value not in min(held) for value in range(10))
 
     def agreed(self, state: State) -> bool:
-        leaders = {self.local[number].leader for number in state[0]}
-        return len(leaders) == 1 and 0 not in leaders
+        leader = self.local[state[0][0]].leader
+        return leader > 0 and all(self.local[number].leader == leader for number in state[0])
 
     def lacks_leader(self, state: State) -> bool:
         """Whether a majority is up and can talk, and no leader serves with a majority."""
-        cut, quorum = state[2][DIVIDED], self.bounds.servers // 2 + 1
-        sides: dict[int, list[int]] = {}
-        for sid, number in enumerate(state[0], 1):
-            if self.local[number].server is not None:
-                sides.setdefault(cut >> sid & 1, []).append(self.local[number].leader)
-        whole = [leaders for leaders in sides.values() if len(leaders) >= quorum]
-        return any(max(map(leaders.count, {*leaders} - {0}), default=0) < quorum for leaders in whole)
+        return _lacks_leader(tuple([self.local[number].leader for number in state[0]]), state[2][DIVIDED])
 
     # ---- what can happen next --------------------------------------------------------------------------------------
 
     def ways(self, state: State) -> list[Way]:
-        """The usual one comes first."""
-        found: list[Way] = []
-        for way in chain(self._arrivals(state), self._timers(state)):
-            way.reorderings = 1 if found else 0
-            self._add(way, found)
-        quiet = not found
-        if quiet:
-            found = [self._later(state)]
-        found[0].usual = True
-        for way in self._faults(state, quiet):
-            self._add(way, found)
-        within = [way for way in found if self._is_within(way)]
-        self.beyond += len(found) - len(within)
-        return within
+        """All of them; the usual one comes first."""
+        return [*self.in_order(state)[0], *self.reordered(state, 0)]
 
-    def _add(self, way: Way, found: list[Way]) -> None:
-        """Adds the way that was just made, and those on which a server dies in the middle of it."""
-        found.append(way)
-        if self._deaths:
-            found += [replace(death, reorderings=way.reorderings) for death in self._deaths]
-            self._deaths = []
+    def in_order(self, state: State) -> tuple[list[Way], bool]:
+        """The ways that take no reordering, the usual one first; and whether there may be others."""
+        due = self._due(state)
+        if due:
+            happen, at, what, _, _ = due[0]
+            usual = happen(state, at, what)
+        else:
+            usual = self._later(state)
+        usual.usual = True
+        ways = [usual, *self._faults(state), *(() if due else self._recoveries(state))]
+        down = self.bounds.crashes and any(self.local[number].server is None for number in state[0])
+        return self._within(ways), len(due) > 1 or bool(due and (down or state[2][DIVIDED]))
+
+    def reordered(self, state: State, asleep: int) -> list[Way]:
+        """The ways that take a reordering, but for messages that are asleep."""
+        due, ways = self._due(state), []
+        for happen, at, what, receiver, message in due[1:]:
+            if not message & asleep:
+                ways.append(way := happen(state, at, what))
+                if receiver and not state[2][DIVIDED]:  # across a cut, a send and a close do not commute
+                    way.asleep = asleep_after(receiver, due)
+        return self._within([*ways, *(self._recoveries(state) if due else ())])
+
+    def _within(self, ways: list[Way]) -> list[Way]:
+        """These ways, and those on which a server dies in the middle of one, as far as they stay within the bounds."""
+        ways += self._deaths
+        self._deaths = []
+        within = [way for way in ways if self._is_within(way)]
+        self.beyond += len(ways) - len(within)
+        return within
 
     def _is_within(self, way: Way) -> bool:
         for number in way.state[0]:
@@ -192,45 +227,58 @@ class Ensembles:
                 return False
         return True
 
-    def _arrivals(self, state: State) -> Iterator[Way]:  # noqa: PLR0912 - a branch for each thing that arrives
+    def _due(self, state: State) -> list[Due]:
+        """In the usual order: what arrives, the servers' timers, and connections that give up."""
         servers, links, rest = state
         cut = rest[DIVIDED]
+        due: list[Due] = []
+        expired: list[Due] = []
         for at, link in enumerate(links):
-            _, dialler, acceptor, mine, _, status, sent, answered, _, _ = link
-            if not (sent or answered or status == DIALLING):
+            _, _, _, _, _, status, sent, answered, dialler_due, acceptor_due = link
+            if not (dialler_due and acceptor_due):
+                expired += [(self._give_up, at, end, 0, 0) for end in (0, 1) if link[8 + end] == 0]
+            if not (sent or answered or status == DIALLING) or (cut and self._is_cut(cut, link)):
                 continue
-            if cut and (cut >> dialler ^ cut >> acceptor) & 1:
-                continue
-            before = Way(0, (servers, links[:at] + links[at + 1 :], rest), (), "")
             if status == DIALLING:
-                if self.local[servers[acceptor - 1]].server is None:
-                    yield self._step(before, dialler, (LOST, mine, "Connection refused"))
-                else:
-                    yield self._connect(before, link)
-                continue
-            for end in (1, 0):
-                queue = link[7 - end]
+                due.append((self._dial_arrives, at, 0, 0, 0))
+            for end, queue in ((1, sent), (0, answered)):
                 if not queue:
                     continue
-                sid, label = link[1 + end], link[3 + end]
                 if queue[0] >= 0:
-                    rest_of_it = _with(link, 7 - end, queue[1:])
-                    if label == UNTOLD:
-                        yield self._accept(before, rest_of_it, queue[0])
-                    else:
-                        way = Way(0, (servers, (*before.state[1], rest_of_it), rest), (), "")
-                        yield self._step(way, sid, (MESSAGE, label, queue[0]))
+                    sid, label = (0, 0) if link[3 + end] == UNTOLD else (link[1 + end], link[3 + end])
+                    due.append((self._message_arrives, at, end, sid, sid and bit(sid, label)))
                 if queue[0] < 0 or queue[-1] == DEAD:
-                    if label == UNTOLD:
-                        yield replace(before)  # a copy, since `ways` changes what it is given
-                    else:
-                        yield self._step(before, sid, (LOST, label, "closed by the peer"))
+                    due.append((self._end_arrives, at, end, 0, 0))
+        for sid, number in enumerate(servers, 1):
+            for name in self.local[number].due:
+                due.append((self._timer, sid, name, 0, 0))  # noqa: PERF401 - mostly there is none
+        return due + expired
+
+    def _dial_arrives(self, state: State, at: int, end: int) -> Way:
+        before, link = _without(state, at)
+        if self.local[state[0][link[2] - 1]].server is None:
+            return self._step(before, link[1], (LOST, link[3], "Connection refused"))
+        return self._connect(before, link)
+
+    def _message_arrives(self, state: State, at: int, end: int) -> Way:
+        servers, links, rest = state
+        link = links[at]
+        queue, label = link[7 - end], link[3 + end]
+        shorter = _with(link, 7 - end, queue[1:])
+        if label == UNTOLD:
+            return self._accept(_without(state, at)[0], shorter, queue[0])
+        return self._step(Way((servers, _with(links, at, shorter), rest)), link[1 + end], (MESSAGE, label, queue[0]))
+
+    def _end_arrives(self, state: State, at: int, end: int) -> Way:
+        before, link = _without(state, at)
+        label = link[3 + end]
+        return before if label == UNTOLD else self._step(before, link[1 + end], (LOST, label, "closed by the peer"))
 
     def _connect(self, before: Way, link: Link) -> Way:
         """The dialler hears that it is connected, and the acceptor hears its first message."""
         opened = (*link[:4], UNTOLD, OPEN, (), (), -1, -1)
         servers, links, rest = before.state
-        way = self._step(Way(0, (servers, (*links, opened), rest), (), ""), link[1], (CONNECTED, link[3]))
+        way = self._step(Way((servers, (*links, opened), rest)), link[1], (CONNECTED, link[3]))
         servers, links, rest = way.state
         for at, each in enumerate(links):
             if each[:3] == link[:3] and each[4] == UNTOLD and each[6] and each[6][0] >= 0:
@@ -245,27 +293,18 @@ class Ensembles:
         way = replace(before, state=(servers, (*links, _with(link, 4, label)), rest))
         return self._step(way, acceptor, (ACCEPTED, dialler, PORTS[port], message))
 
-    def _timers(self, state: State) -> Iterator[Way]:
-        way = Way(0, state, (), "")
-        for number in state[0]:
-            local = self.local[number]
-            for due, name in local.timers:
-                if due <= 0:
-                    yield self._step(way, local.sid, (TIMER, name))
-        servers, links, rest = state
-        for at, link in enumerate(links):
-            if link[8] and link[9]:
-                continue
-            for end in (0, 1):
-                if link[8 + end] == 0:
-                    others = links[:at] + links[at + 1 :]
-                    if link[5] != DIALLING and link[4 - end] != GONE:
-                        changed = list(link)
-                        changed[3 + end], changed[5], changed[6:10] = GONE, HALF_OPEN, [(), (), -1, -1]
-                        changed[9 - end] = link[9 - end]
-                        others = (*others, tuple(changed))
-                    way = Way(0, (servers, others, rest), (), "")
-                    yield self._step(way, link[1 + end], (LOST, link[3 + end], "Connection timed out"))
+    def _timer(self, state: State, sid: int, name: str) -> Way:
+        return self._step(Way(state), sid, (TIMER, name))
+
+    def _give_up(self, state: State, at: int, end: int) -> Way:
+        before, link = _without(state, at)
+        if link[5] != DIALLING and link[4 - end] != GONE:
+            changed = list(link)
+            changed[3 + end], changed[5], changed[6:10] = GONE, HALF_OPEN, [(), (), -1, -1]
+            changed[9 - end] = link[9 - end]
+            servers, others, rest = before.state
+            before = Way((servers, (*others, tuple(changed)), rest))
+        return self._step(before, link[1 + end], (LOST, link[3 + end], "Connection timed out"))
 
     def _later(self, state: State) -> Way:
         """Time passes until something is due."""
@@ -283,7 +322,7 @@ class Ensembles:
                 for link in links
             ]
         )
-        return Way(0, (servers, links, rest), ((0, (LATER, passed), -1),), "")
+        return Way((servers, links, rest), ((0, (LATER, passed), -1),))
 
     def _aged(self, step: Any, number: int, passed: int) -> int:
         return number if self.local[number].server is None else step(number, (LATER, passed)).after
@@ -294,29 +333,31 @@ class Ensembles:
 
     # ---- faults, their ends, and clients ---------------------------------------------------------------------------
 
-    def _faults(self, state: State, quiet: bool) -> Iterator[Way]:
+    def _faults(self, state: State) -> Iterator[Way]:
         servers, links, rest = state
-        late = 0 if quiet else 1
-        for number in servers:
+        for number in servers if rest[CRASHES] or rest[WRITES] else ():
             local = self.local[number]
-            if local.server is None:
-                if not local.wrong:
-                    yield self._step(Way(late, state, (), ""), local.sid, (START,))
-                continue
-            if rest[CRASHES]:
-                yield self._die(Way(0, state, ((local.sid, (DIES,), 0),), ""), local.sid, self.steps.death(number))
-            if rest[WRITES] and local.leader:
-                written = (*rest[:WRITES], rest[WRITES] - 1, *rest[WRITES + 1 :])
+            if rest[CRASHES] and local.server is not None:
+                yield self._die(Way(state, ((local.sid, (DIES,), 0),)), local.sid, self.steps.death(number))
+            if rest[WRITES] and local.leader > 0:
+                written = _with(rest, WRITES, rest[WRITES] - 1)
                 value = self.bounds.writes - written[WRITES]
-                yield self._step(Way(0, (servers, links, written), (), ""), local.sid, (WRITE, value))
-        if rest[DIVIDED]:
-            healed = tuple([(*link[:8], link[8] if link[5] == DIALLING else -1, -1) for link in links])
-            yield Way(late, (servers, healed, (*rest[:DIVIDED], 0, *rest[DIVIDED + 1 :])), ((0, (HEAL,), -1),), "")
-        elif rest[PARTITIONS]:
-            left = (rest[CRASHES], rest[PARTITIONS] - 1, rest[WRITES])
+                yield self._step(Way((servers, links, written)), local.sid, (WRITE, value))
+        if rest[PARTITIONS] and not rest[DIVIDED]:
+            left = _with(rest, PARTITIONS, rest[PARTITIONS] - 1)
             for cut in self._cuts:
                 held = tuple([self._held_up(link) if self._is_cut(cut, link) else link for link in links])
-                yield Way(0, (servers, held, (*left, cut, *rest[DIVIDED + 1 :])), ((0, (CUT, cut), -1),), "")
+                yield Way((servers, held, _with(left, DIVIDED, cut)), ((0, (CUT, cut), -1),))
+
+    def _recoveries(self, state: State) -> Iterator[Way]:
+        servers, links, rest = state
+        for number in servers:
+            local = self.local[number]
+            if local.server is None and not local.wrong:
+                yield self._step(Way(state), local.sid, (START,))
+        if rest[DIVIDED]:
+            healed = tuple([(*link[:8], link[8] if link[5] == DIALLING else -1, -1) for link in links])
+            yield Way((servers, healed, _with(rest, DIVIDED, 0)), ((0, (HEAL,), -1),))
 
     @staticmethod
     def _held_up(link: Link) -> Link:
@@ -340,6 +381,10 @@ class Ensembles:
         self, before: Way, sid: int, event: LocalEvent, step: LocalStep, performed: int
     ) -> Way:
         servers, links, rest = before.state
+        servers = (*servers[: sid - 1], step.after, *servers[sid:])
+        acts, wrong = (*before.acts, (sid, event, performed)), before.wrong or step.wrong
+        if step.inward:
+            return Way((servers, tuple(sorted(links)), rest), acts, wrong)
         mine: dict[int, tuple[list[Any], int]] = {}
         after = []
         for link in links:
@@ -349,7 +394,6 @@ class Ensembles:
                 mine[link[4]] = (list(link), 1)
             else:
                 after.append(link)
-        wrong = before.wrong or step.wrong
         for effect in step.effects if performed < 0 else step.effects[:performed]:
             kind = effect[0]
             if kind == SEND:
@@ -371,8 +415,7 @@ class Ensembles:
             kept[3 + end] = step.names[label]
             after.append(tuple(kept))
         after.sort()
-        servers = (*servers[: sid - 1], step.after, *servers[sid:])
-        return Way(before.reorderings, (servers, tuple(after), rest), (*before.acts, (sid, event, performed)), wrong)
+        return Way((servers, tuple(after), rest), acts, wrong)
 
     def _send(self, link: list[Any], end: int, message: int, cut: int) -> None:
         if link[4 - end] != GONE:
@@ -400,6 +443,14 @@ class Ensembles:
         return replace(before, state=(servers, tuple(after), rest), wrong=before.wrong or self.local[dead].wrong)
 
 
+@lru_cache(10_000)
+def _lacks_leader(leaders: tuple[int, ...], cut: int) -> bool:
+    """Its arguments have few values: mostly all servers have the same leader, or none."""
+    quorum = len(leaders) // 2 + 1
+    sides = [[of for sid, of in enumerate(leaders, 1) if of != DOWN and cut >> sid & 1 == side] for side in (0, 1)]
+    return any(len(side) >= quorum and all(side.count(of) < quorum for of in side if of) for side in sides)
+
+
 def _close(link: list[Any], end: int, how: int) -> bool:
     """This end of a connection closes; False where nothing is left of it."""
     if link[5] != OPEN or link[4 - end] == GONE:
@@ -409,5 +460,11 @@ def _close(link: list[Any], end: int, how: int) -> bool:
     return True
 
 
-def _with(link: Link, at: int, value: Any) -> Link:
-    return (*link[:at], value, *link[at + 1 :])
+def _without(state: State, at: int) -> tuple[Way, Link]:
+    """The state without one of its connections, and that connection."""
+    servers, links, rest = state
+    return Way((servers, links[:at] + links[at + 1 :], rest)), links[at]
+
+
+def _with(fields: tuple[Any, ...], at: int, value: Any) -> tuple[Any, ...]:
+    return (*fields[:at], value, *fields[at + 1 :])

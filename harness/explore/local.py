@@ -15,10 +15,10 @@ and an event (`LocalStep`).  An ensemble's state holds these numbers, and copyin
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from harness.explore.numbering import CONN, NOW, key, renumbered
+from harness.explore.numbering import CONN, NOW, key, number_of, renumbered
 from node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
 from node.config import Config
 from node.protocol.core import BROADCAST, DISCOVERY, SYNCHRONIZATION
@@ -56,6 +56,8 @@ _LEAVE_A_TRACE = (Report, *STORAGE_EFFECTS)
 LocalEvent = tuple[Any, ...]
 GONE: Final = -1
 """The label of a connection that is closed."""
+DOWN: Final = -1
+"""The leader of a server that does not run."""
 
 
 class Connection(NamedTuple):
@@ -77,7 +79,7 @@ class Promised(NamedTuple):
 class LocalState:
     """A state of one server; `server` is None while it is down.  `wrong` is what it died of, or died with."""
 
-    __slots__ = ("conns", "disk", "epoch", "holds", "leader", "looking", "round", "said", "server", "sid", "timers",
+    __slots__ = ("conns", "disk", "due", "epoch", "holds", "leader", "round", "said", "server", "sid", "timers",
                  "wrong")  # fmt: skip
 
     def __init__(
@@ -92,18 +94,18 @@ class LocalState:
         self.epoch = disk.epochs["acceptedEpoch"]
         self.timers: tuple[tuple[int, str], ...] = ()
         """When each is due, in nanoseconds from now, and its name."""
-        self.leader = 0
-        """Whom it serves under, or 0."""
+        self.leader = DOWN
+        """Whom it serves under; 0 if it runs and serves nobody."""
         self.round = 0
-        self.looking = False
         self.holds: frozenset[int] = frozenset()
         """The values that its clients can read."""
         if server is not None:
             self.timers = tuple(sorted((due - NOW, name) for name, due in server.timers.items()))
             self.leader = server.vote.leader if server.phase == BROADCAST else 0
             self.round = server.round
-            self.looking = server.role == LOOKING
             self.holds = frozenset(int(path[1:]) for path in server.database.nodes if path != "/")
+        self.due = tuple([name for when, name in self.timers if when <= 0])
+        """The timers that are due now."""
 
 
 class LocalStep(NamedTuple):
@@ -116,6 +118,8 @@ class LocalStep(NamedTuple):
     dead_after: tuple[int, ...]
     up_to: tuple[int, ...]
     wrong: str
+    inward: bool = False
+    """It has no effect and changes no label, as most steps do."""
 
 
 class LocalSteps:
@@ -124,11 +128,14 @@ class LocalSteps:
     def __init__(self, configs: dict[int, Config], server_class: type[Server]) -> None:
         self.configs = configs
         self.server_class = server_class
-        self.states: list[LocalState] = []
-        self.messages: list[Any] = []
-        self._numbers: dict[Hashable, int] = {}
-        self._message_numbers: dict[Any, int] = {}
+        self.states: dict[int, LocalState] = {}
+        self.messages: dict[int, Any] = {}
         self._steps: dict[tuple[int, LocalEvent], LocalStep] = {}
+
+    @property
+    def tables(self) -> tuple[dict[Any, Any], ...]:
+        """All that it knows.  They only grow, and their entries are valid in any other process."""
+        return self.states, self.messages, self._steps
 
     def newcomer(self, sid: int) -> int:
         """A server that never ran, with an empty disk."""
@@ -215,14 +222,17 @@ class LocalSteps:
         names = [GONE] * len(conns)
         for name, (_, label) in enumerate(order):
             names[label] = name
-        if names != list(range(len(names))):
+        renames = names != list(range(len(names)))
+        if renames:
             server = renumbered(
                 server, 0, {CONN + label: CONN + name for label, name in enumerate(names) if name != GONE}
             )
         server.next_conn = CONN
         forget(server)
         after = self._number(state.sid, server, disk, tuple([conn for conn, _ in order]), said)
-        return LocalStep(after, tuple(noticed), tuple(names), tuple(dead), tuple(up_to), wrong)
+        return LocalStep(
+            after, tuple(noticed), tuple(names), tuple(dead), tuple(up_to), wrong, not (noticed or renames)
+        )
 
     def _on_connection(self, effect: Effect, conns: list[Connection | None]) -> tuple[Any, ...] | None:
         if isinstance(effect, Send):
@@ -246,9 +256,8 @@ class LocalSteps:
     # ---- numbers ---------------------------------------------------------------------------------------------------
 
     def _message(self, message: Any) -> int:
-        number = self._message_numbers.setdefault(message, len(self.messages))
-        if number == len(self.messages):
-            self.messages.append(message)
+        number = number_of((type(message).__name__, message))
+        self.messages.setdefault(number, message)
         return number
 
     def _dead(self, sid: int, disk: Disk, said: Promised, wrong: str) -> int:
@@ -267,10 +276,9 @@ class LocalSteps:
         said: Promised,
         wrong: str = "",
     ) -> int:
-        name = (sid, key(server), key(disk), conns, said, wrong)
-        number = self._numbers.setdefault(name, len(self.states))
-        if number == len(self.states):
-            self.states.append(LocalState(sid, server, disk, conns, said, wrong))
+        number = number_of((sid, key(server), key(disk), conns, said, wrong))
+        if number not in self.states:
+            self.states[number] = LocalState(sid, server, disk, conns, said, wrong)
         return number
 
 
@@ -310,7 +318,7 @@ def forget(server: Server) -> None:
 _SOME = Notification(0, 0, 0, 0, 0, 0, None)
 
 
-def told_as(event: LocalEvent, messages: list[Any], conns: list[int]) -> list[Event]:
+def told_as(event: LocalEvent, messages: Mapping[int, Any], conns: list[int]) -> list[Event]:
     """What a core is told: `conns` has the ids of its connections, by label; of an accepted one it is the last."""
     kind = event[0]
     if kind == MESSAGE:

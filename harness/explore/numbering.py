@@ -8,6 +8,7 @@ without knowing its fields, also in those that a planted bug adds.
     given.  A time that lies further back than `PAST` stays there: no limit of the protocol is as long.
 2.  `key` is equal for two states if and only if the core cannot tell them apart.  The order of a dict counts only from
     connections to what a server holds of them: in this order a leader sends, and a crash may fall in between.
+3.  `number_of` is 60 bits of a key's digest.  So every process gives a state the same number, without asking another.
 
 What never changes (configuration, quorums, messages) is shared by all copies.
 """
@@ -15,10 +16,13 @@ What never changes (configuration, quorums, messages) is shared by all copies.
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping
+from hashlib import blake2b
 from typing import Any, Final
 
+import msgspec
+
 from node.config import Config
-from node.protocol.messages import Notification, QuorumPacket
+from node.protocol.messages import Notification, QuorumPacket, Value
 from node.protocol.quorums import Hierarchical, Majority
 
 MS: Final = 1_000_000
@@ -97,3 +101,15 @@ def key(value: Any) -> Hashable:  # noqa: PLR0911 - one for each kind of value
 
 def _first(item: tuple[Any, Any]) -> Any:
     return item[0]
+
+
+def _fields(message: Value) -> list[Any]:
+    return [getattr(message, name) for name in message._fields]
+
+
+_encode = msgspec.msgpack.Encoder(enc_hook=_fields, order="deterministic").encode
+
+
+def number_of(name: Hashable) -> int:
+    """The number of a key or a message.  Python's own `hash` of a text differs from process to process."""
+    return int.from_bytes(blake2b(_encode(name), digest_size=8).digest()) >> 4

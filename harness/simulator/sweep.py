@@ -368,7 +368,7 @@ def make_pool(jobs: int, scheduler: str = "") -> Pool:
     if not scheduler:
         executor = make_processes(jobs)
         return Pool(executor, lambda: executor.shutdown(wait=True, cancel_futures=True), lambda: None, _kill)
-    client = _client(scheduler)
+    client = connect(scheduler)
     # pure=False: two batches are two tasks, also where their arguments are the same.
     return Pool(client.get_executor(pure=False), client.close, lambda: _check(client))
 
@@ -381,7 +381,7 @@ def _kill() -> None:
 
 def workers_of(scheduler: str) -> int:
     """How many tasks a Dask cluster runs at once.  Raises ClusterGone, and ImportError: Dask is not installed."""
-    client = _client(scheduler)
+    client = connect(scheduler)
     try:
         return _check(client)
     finally:
@@ -398,7 +398,8 @@ def _check(client: Any) -> int:
     return threads
 
 
-def _client(scheduler: str) -> Any:
+def connect(scheduler: str) -> Any:
+    """A Dask client.  Raises ClusterGone, and ImportError: Dask is not installed."""
     from distributed import Client
 
     try:

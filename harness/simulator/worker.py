@@ -23,15 +23,19 @@ def make_processes(jobs: int) -> ProcessPoolExecutor:
 def _prepare() -> None:
     """Ctrl-C is for the sweep, whose death is ours too."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    threading.Thread(target=_die_with_parent, daemon=True).start()
+    die_with_parent()
     compiled.use()
     from harness.simulator import run  # noqa: F401 - so that it is loaded by now
 
     compiled.collect_seldom()
 
 
-def _die_with_parent() -> None:
+def die_with_parent() -> None:
     """Without this a worker of a sweep that was killed waits for its next batch for ever."""
+    threading.Thread(target=_exit_after_parent, daemon=True).start()
+
+
+def _exit_after_parent() -> None:
     parent = parent_process()
     if parent is not None:
         parent.join()

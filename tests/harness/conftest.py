@@ -1,4 +1,4 @@
-"""Real sshd processes for the tests of the transport."""
+"""Real sshd processes for the tests of the transport, and a real Dask cluster."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import pytest
 
 from harness.hosts.ssh import SSH_TRANSPORTS, SshTransport
 from harness.hosts.ssh.remote import Remote
+from tests.harness.dask_cluster import cluster  # noqa: F401 - a fixture
 from tests.harness.sshd import Sshd
 
 

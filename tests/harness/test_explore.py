@@ -5,20 +5,19 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Callable
-from itertools import count
 from pathlib import Path
 
 import pytest
 
 from harness import HarnessError
 from harness.cli.onethrone import main
-from harness.explore import local, search
-from harness.explore.ensemble import Ensembles, ExplorationBounds, State, Way
+from harness.explore import ensemble, local
+from harness.explore.ensemble import Due, Ensembles, ExplorationBounds, State, Way
 from harness.explore.local import forget
 from harness.explore.retelling import Retelling
 from harness.explore.search import Exploration
-from node import bugs
 from node.protocol.server import Server
+from tests.harness import plain_exploration as plain
 
 TWO = ExplorationBounds(servers=2)
 
@@ -32,11 +31,7 @@ def explore(*words: object) -> int:
 
 
 def of(bounds: ExplorationBounds, bug: str = "") -> Exploration:
-    return Exploration(Ensembles(bounds, bugs.load(bug) if bug else Server, bug))
-
-
-def nobody(choices: list[int]) -> bool:
-    raise AssertionError(f"the correct server looks wrong after {choices}")
+    return Exploration(plain.of(bounds, bug))
 
 
 # ---- the correct server ----------------------------------------------------------------------------------------------
@@ -51,22 +46,6 @@ def test_two_servers_elect_a_leader_in_every_order_of_events(
     assert result["settled"] > 1, "there are several ends, and an exploration without one proves nothing"
     assert 0 < result["longest_without_leader_s"] < 9
     assert list(tmp_path.iterdir()) == [], "nothing is kept where nothing was found"
-
-
-def test_a_search_that_is_stopped_and_continued_finds_the_states_of_one_that_is_not(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    whole = of(TWO)
-    whole.run(nobody, lambda: True)
-    monkeypatch.setattr(search, "_LOOK_EVERY", 100)
-    parts, file, looks = of(TWO), tmp_path / "saved", count()
-    while parts.waiting:
-        parts.run(nobody, lambda: next(looks) % 2 == 0)
-        parts.save(file)
-        parts = Exploration.load(file)
-    assert next(looks) > 4, "it was stopped at least twice"
-    assert (parts.states, parts.transitions, parts.settled) == (whole.states, whole.transitions, whole.settled)
-    assert parts.seen == whole.seen
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -92,14 +71,14 @@ def seen_by_servers(bounds: ExplorationBounds, reorderings: int | None) -> tuple
     """What all servers say of themselves, in each state of the ensemble; and how many states there are."""
     exploration = of(bounds)
     ensembles, said = exploration.ensembles, set()
-    ways = ensembles.ways
+    ways = ensembles.in_order
 
-    def looked_at(state: State) -> list[Way]:
+    def looked_at(state: State) -> tuple[list[Way], bool]:
         servers = [ensembles.local[number].server for number in state[0]]
         said.add(tuple(str(server and server.state()) for server in servers))
         return ways(state)
 
-    ensembles.ways = looked_at  # type: ignore[method-assign]
+    ensembles.in_order = looked_at  # type: ignore[method-assign]
     exploration.run(lambda choices: False, lambda: True, reorderings)
     return said, exploration.states
 
@@ -130,9 +109,9 @@ def test_what_is_cut_out_of_states_changes_nothing_that_servers_do(
 ) -> None:
     fewer, states = seen_by_servers(bounds, reorderings)
     monkeypatch.setattr(local, "forget", nothing)
-    plain, plain_states = seen_by_servers(bounds, reorderings)
-    assert fewer == plain
-    assert states < plain_states
+    uncut, more_states = seen_by_servers(bounds, reorderings)
+    assert fewer == uncut
+    assert states < more_states
 
 
 @pytest.mark.parametrize("broken", [votes_too, promises_too])
@@ -143,6 +122,41 @@ def test_a_reduction_that_cuts_too_much_is_noticed(
     monkeypatch.setattr(local, "forget", broken)
     wrong, _ = seen_by_servers(ExplorationBounds(), 0)
     assert wrong != right
+
+
+@pytest.mark.parametrize(
+    ("bounds", "bug", "reorderings"),
+    [(plain.NO_FAULT, "", 3), (plain.NO_FAULT, "half-quorum", 2)],
+)
+def test_sleep_sets_save_transitions_and_lose_no_state_no_suspicion_and_no_wait(
+    bounds: ExplorationBounds, bug: str, reorderings: int
+) -> None:
+    everything, transitions = plain.plainly(plain.of(bounds, bug), reorderings)
+    reached, fewer = plain.really(plain.of(bounds, bug), reorderings)
+    assert reached == everything
+    assert fewer < transitions
+    assert bool(reached.wrong) == bool(bug)
+
+
+@pytest.mark.parametrize("bug", ["", "forgets-epoch"])
+def test_what_is_asleep_is_reached_in_the_other_order_under_every_kind_of_fault(bug: str) -> None:
+    assert plain.left_out_on_random_ways(bug, ways=3) > 20
+
+
+def neither_order(sid: int, due: list[Due]) -> int:
+    return sum(message for _, _, _, receiver, message in due if receiver != sid)
+
+
+def to_the_same_server_too(sid: int, due: list[Due]) -> int:
+    return sum(message for _, _, _, receiver, message in due if receiver <= sid)
+
+
+@pytest.mark.parametrize("broken", [neither_order, to_the_same_server_too])
+def test_a_sleep_set_that_leaves_out_too_much_is_noticed(
+    broken: Callable[[int, list[Due]], int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ensemble, "asleep_after", broken)
+    assert plain.really(plain.of(plain.NO_FAULT), 2)[0].states < plain.plainly(plain.of(plain.NO_FAULT), 2)[0].states
 
 
 # ---- bugs ------------------------------------------------------------------------------------------------------------
@@ -205,6 +219,7 @@ def test_an_exploration_out_of_memory_is_unknown_and_says_how_to_continue(
         (("--resume", __file__), "another version of Onethrone saved this exploration"),
         (("--resume", __file__, "--crashes", "1"), "has its own"),
         (("--resume", "/none/such"), "cannot be read"),
+        (("--scheduler", "tcp://127.0.0.1:9", "--jobs", "2"), "Leave out --jobs"),
     ],
 )
 def test_wrong_input_is_refused(words: tuple[str, ...], why: str, capsys: pytest.CaptureFixture[str]) -> None:

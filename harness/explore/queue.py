@@ -1,0 +1,70 @@
+"""States that wait to be looked at.  There may be far more of them than fit into memory."""
+
+from __future__ import annotations
+
+import marshal
+import os
+import tempfile
+from collections.abc import Iterator
+from typing import IO
+
+from harness.explore.ensemble import State
+
+IN_MEMORY = 5_000
+"""Maximum number of states that a queue holds in memory at either end."""
+
+Waiting = tuple[int, int, State]
+"""A state's fingerprint, the messages that are asleep in it, and the state."""
+
+
+class StateQueue:
+    """First in, first out.  All but its two ends is in a file that has no name, and so cannot be left behind."""
+
+    def __init__(self) -> None:
+        self._first: list[Waiting] = []
+        self._last: list[Waiting] = []
+        self._file: IO[bytes] | None = None
+        self._pieces: list[tuple[int, int]] = []
+        """Where each piece of the file begins that was not read yet, and its size."""
+        self._count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def append(self, waiting: Waiting) -> None:
+        """Raises OSError."""
+        self._count += 1
+        self._last.append(waiting)
+        if len(self._last) >= IN_MEMORY:
+            if self._file is None:
+                self._file = tempfile.TemporaryFile()  # noqa: SIM115 - it lives as long as the queue
+            self._pieces.append((self._file.tell(), self._file.write(marshal.dumps(self._last))))
+            self._file.flush()
+            self._last = []
+
+    def take(self, count: int) -> list[Waiting]:
+        """Takes out up to this many of the first states; at least one, if there is one."""
+        if not self._first and self._pieces:
+            self._first = self._read(*self._pieces.pop(0))
+        elif not self._first:
+            self._first, self._last = self._last, []
+        taken = self._first[:count]
+        del self._first[:count]
+        self._count -= len(taken)
+        return taken
+
+    def pieces(self) -> Iterator[list[Waiting]]:
+        """All of it, in order; nothing is taken out."""
+        yield self._first
+        for piece in self._pieces:
+            yield self._read(*piece)
+        yield self._last
+
+    def close(self) -> None:
+        if self._file is not None:
+            self._file.close()
+
+    def _read(self, offset: int, size: int) -> list[Waiting]:
+        assert self._file is not None
+        piece: list[Waiting] = marshal.loads(os.pread(self._file.fileno(), size, offset))
+        return piece

@@ -1,0 +1,270 @@
+"""One share of an exploration's states: those whose fingerprint leaves the same remainder.
+
+The model.  Of k shards, number i owns the states with `fingerprint % k == i`.  Only it knows whether such a state was
+seen, and only it looks at one.  Shards never talk to each other.  They return *mail*, a packet for each shard, and the
+search (`harness.explore.search`) delivers it before the next round.
+
+1.  A state is looked at twice: for the ways that take no reordering, and later for the others.  So a search that is
+    bounded by reorderings never works out what lies beyond its bound.
+2.  For each state the shard keeps the fingerprint of the state before it.  That is the way back.
+3.  Every shard knows all states and steps of single servers.  What one works out, the others get with its mail.
+4.  How long a majority waits for a leader follows from the usual ways, which lead from shard to shard.  Each round of
+    `ask`, `answer` and `jump` doubles the number of steps that are added up (pointer jumping).
+"""
+
+from __future__ import annotations
+
+import marshal
+import os
+import pickle
+import time
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from harness.explore.ensemble import Ensembles, State, Way
+from harness.explore.local import LATER
+from harness.explore.numbering import MS
+from harness.explore.queue import IN_MEMORY, StateQueue
+from node.agent.agent import code_version
+
+NEVER_MS = 1 << 32
+"""The wait for a leader that does not come."""
+
+Mail = list[bytes]
+"""A packet for each shard, or from each."""
+Piece = tuple[str, list[Any]]
+"""A part of what a shard knows: the name of a table or queue, and entries that begin with a fingerprint.  Or `SHARED`,
+and what every shard knows."""
+SHARED = "shared"
+_TABLES, _QUEUES = ("parents", "waits_ms", "usual", "asleep"), ("now", "next", "later")
+
+
+class Suspicion(NamedTuple):
+    """A state that looks wrong, or the way from it to another one; both are fingerprints."""
+
+    state: int
+    leads_to: int | None = None
+
+
+class Looked(NamedTuple):
+    """What a shard found in one round."""
+
+    mail: Mail
+    news: bytes
+    """States and steps of single servers, for all other shards."""
+    suspicions: list[Suspicion]
+    transitions: int
+    settled: int
+    beyond: int
+
+
+class Holding(NamedTuple):
+    """How much a shard holds: states, those in each of its queues, and bytes of its process.  `seconds` is the
+    processor time that this process took since the last one."""
+
+    states: int
+    now: int
+    next: int
+    later: int
+    memory: int
+    seconds: float
+
+
+class Shard:
+    """Number `index` of `count`.  Each public method takes one argument, and all of it can be pickled."""
+
+    def __init__(self, ensembles: Ensembles, index: int, count: int) -> None:
+        self.ensembles, self.index, self.count = ensembles, index, count
+        self.parents: dict[int, int] = {}
+        """For each state that was seen, the one before it.  The first state is its own."""
+        self.waits_ms: dict[int, int] = {}
+        """How long a majority waits for a leader from a state on, if that is known and more than 0."""
+        self.usual: dict[int, tuple[int, int]] = {}
+        """Where it is not known yet: a state that the usual ways lead to, and the ms that pass until then."""
+        self.asleep: dict[int, int] = {}
+        """For each state that a reordering reached, and that was not looked at yet: the messages that are asleep."""
+        self.now, self.next, self.later = StateQueue(), StateQueue(), StateQueue()
+        """States to be looked at now, one step on, and for their reorderings."""
+        self._pieces: Iterator[Piece] = iter(())
+        self._clock_s = time.process_time()
+
+    def version(self, _: None) -> str:
+        return code_version()
+
+    def close(self) -> None:
+        for name in _QUEUES:
+            getattr(self, name).close()
+
+    # ---- the search ------------------------------------------------------------------------------------------------
+
+    def begin(self, _: None) -> Holding:
+        first = self.ensembles.first().state
+        if hash(first) % self.count == self.index:
+            self._reach([(hash(first), hash(first), None, first)])
+        return self.holding(None)
+
+    def look(self, task: tuple[int, bool]) -> Looked:
+        """Looks at up to so many states of `now`: for their reorderings, or for their other ways."""
+        count, reordering = task
+        ensembles, shards = self.ensembles, self.count
+        sizes, beyond = [len(table) for table in ensembles.steps.tables], ensembles.beyond
+        reached: list[list[Any]] = [[] for _ in range(shards)]
+        suspicions, settled = [], 0
+        for fingerprint, asleep, state in self.now.take(count):
+            if reordering:
+                ways = ensembles.reordered(state, asleep)
+            else:
+                if ensembles.bounds.writes and ensembles.differ(state):
+                    suspicions.append(Suspicion(fingerprint))
+                ways = self._in_order(fingerprint, state)
+                settled += not ways and ensembles.settled(state)
+            for way in ways:
+                to = hash(way.state)
+                reached[to % shards].append((to, fingerprint, way.asleep if reordering else None, way.state))
+                if way.wrong:
+                    suspicions.append(Suspicion(fingerprint, to))
+        transitions = sum(map(len, reached))
+        self._reach(reached[self.index])
+        reached[self.index] = []
+        mail = [marshal.dumps(packet) for packet in reached]
+        return Looked(mail, self._news(sizes), suspicions, transitions, settled, ensembles.beyond - beyond)
+
+    def _in_order(self, fingerprint: int, state: State) -> list[Way]:
+        asleep = self.asleep.pop(fingerprint, 0)
+        if self.ensembles.settled(state):
+            return []
+        ways, more = self.ensembles.in_order(state)
+        if more:
+            self.later.append((fingerprint, asleep, state))
+        if ways and ways[0].usual and self.ensembles.lacks_leader(state):
+            self.usual[fingerprint] = (hash(ways[0].state), passed_ms(ways[0]))
+        return ways
+
+    def _reach(self, reached: list[tuple[int, int, int | None, State]]) -> None:
+        """Takes states, each after its fingerprint, its parent's, and what is asleep if a reordering led there."""
+        parents, sleeping = self.parents, self.asleep
+        for fingerprint, parent, asleep, state in reached:
+            if fingerprint not in parents:
+                parents[fingerprint] = parent
+                self.next.append((fingerprint, 0, state))
+                if asleep is not None:
+                    sleeping[fingerprint] = asleep
+            elif asleep and fingerprint in sleeping:  # it came with as many reorderings, so either reason holds
+                sleeping[fingerprint] |= asleep
+
+    def _news(self, sizes: list[int]) -> bytes:
+        """The entries of the servers' tables beyond these sizes, if there is a shard to send them to."""
+        tables = zip(self.ensembles.steps.tables, sizes, strict=True) if self.count > 1 else ()
+        return pickle.dumps([[*islice(reversed(table.items()), len(table) - size)] for table, size in tables])
+
+    def _learn(self, news: list[list[Any]]) -> None:
+        for table, entries in zip(self.ensembles.steps.tables, news, strict=False):
+            table.update(entries)
+
+    def receive(self, delivery: tuple[Mail, list[bytes]]) -> Holding:
+        """Takes the mail of a round, and the other shards' news."""
+        mail, news = delivery
+        for packet in news:
+            self._learn(pickle.loads(packet))
+        for packet in mail:
+            self._reach(marshal.loads(packet))
+        return self.holding(None)
+
+    def go_on_with(self, queue: str) -> Holding:
+        """`now` is done, and the queue of this name takes its place."""
+        self.now.close()
+        self.now = getattr(self, queue)
+        setattr(self, queue, StateQueue())
+        return self.holding(None)
+
+    def holding(self, _: None) -> Holding:
+        before_s, self._clock_s = self._clock_s, time.process_time()
+        queues = len(self.now), len(self.next), len(self.later)
+        return Holding(len(self.parents), *queues, memory(), self._clock_s - before_s)
+
+    def parent_of(self, fingerprint: int) -> int:
+        return self.parents[fingerprint]
+
+    # ---- how long it takes to a leader -----------------------------------------------------------------------------
+
+    def ask(self, _: None) -> Mail:
+        """Asks the owners of the states that `usual` leads to how it goes on from there."""
+        asked: list[set[int]] = [set() for _ in range(self.count)]
+        for to, _ms in self.usual.values():
+            asked[to % self.count].add(to)
+        return [marshal.dumps([*packet]) for packet in asked]
+
+    def answer(self, mail: Mail) -> Mail:
+        """For each state: where it leads, or None if its wait is known; and the time in ms."""
+        usual, waits_ms = self.usual, self.waits_ms
+        return [
+            marshal.dumps(
+                {state: usual.get(state) or (None, waits_ms.get(state, 0)) for state in marshal.loads(packet)}
+            )
+            for packet in mail
+        ]
+
+    def jump(self, mail: Mail) -> tuple[int, int, int]:
+        """Returns the longest wait that is known now, in ms, its state, and the number of waits that are not."""
+        answers, usual, longest = [marshal.loads(packet) for packet in mail], {}, (0, 0)
+        for state, (to, so_far_ms) in self.usual.items():
+            further, more_ms = answers[to % self.count][to]
+            wait_ms = min(so_far_ms + more_ms, NEVER_MS)
+            if further is not None:
+                usual[state] = (further, wait_ms)
+            elif wait_ms:
+                self.waits_ms[state] = wait_ms
+                longest = max(longest, (wait_ms, state))
+        self.usual = usual
+        return *longest, len(usual)
+
+    def give_up(self, _: None) -> int | None:
+        """The waits that are still not known never end.  Returns the state of one of them, if there is one."""
+        endless, self.usual = self.usual, {}
+        self.waits_ms.update(dict.fromkeys(endless, NEVER_MS))
+        return next(iter(endless), None)
+
+    # ---- to be continued -------------------------------------------------------------------------------------------
+
+    def next_piece(self, first: bool) -> Piece | None:
+        """All that it knows, a piece at a time; None after the last.  It keeps all of it."""
+        if first:
+            self._pieces = self._all_pieces()
+        return next(self._pieces, None)
+
+    def _all_pieces(self) -> Iterator[Piece]:
+        for place, table in enumerate(self.ensembles.steps.tables if self.index == 0 else ()):
+            yield from ((SHARED, [*[[]] * place, entries]) for entries in _in_pieces(table))
+        for name in _TABLES:
+            yield from ((name, entries) for entries in _in_pieces(getattr(self, name)))
+        for name in _QUEUES:
+            yield from ((name, entries) for entries in getattr(self, name).pieces())
+
+    def restore(self, piece: Piece) -> None:
+        """Takes a piece that `next_piece` returned, or its own share of one."""
+        name, entries = piece
+        if name == SHARED:
+            self._learn(entries)
+        elif name in _TABLES:
+            getattr(self, name).update(entries)
+        else:
+            for entry in entries:
+                getattr(self, name).append(entry)
+
+
+def _in_pieces(table: dict[Any, Any]) -> Iterator[list[Any]]:
+    entries = iter(table.items())
+    while piece := [*islice(entries, IN_MEMORY)]:
+        yield piece
+
+
+def passed_ms(way: Way) -> int:
+    """How much time passes on a way."""
+    return sum([event[1] // MS for _, event, _ in way.acts if event[0] == LATER])
+
+
+def memory() -> int:
+    """The bytes that this process holds now.  Its peak would include what a Dask worker did before."""
+    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")

@@ -1,0 +1,182 @@
+"""An exploration finds the same on any number of shards, wherever they live, however often it is stopped."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import multiprocessing
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from itertools import count, cycle
+from pathlib import Path
+
+import pytest
+
+from harness.explore import queue, search, workers
+from harness.explore.ensemble import ExplorationBounds
+from harness.explore.retelling import Retelling
+from harness.explore.search import Exploration, Place
+from harness.explore.shard import NEVER_MS
+from tests.harness import plain_exploration as plain
+from tests.harness.dask_cluster import DEADLINE_S, Cluster
+from tests.harness.test_explore import explore
+
+BOUNDS, REORDERINGS = plain.NO_FAULT, 2
+
+
+def nobody(choices: list[int]) -> bool:
+    raise AssertionError(f"the correct server looks wrong after {choices}")
+
+
+def here(shards: int) -> Place:
+    return functools.partial(workers.in_this_process, count=shards)
+
+
+def figures(it: Exploration) -> tuple[int, ...]:
+    return it.states, it.transitions, it.settled, it.waiting, it.deepest, it.longest_ms, it.explored
+
+
+def explored(place: Place) -> tuple[int, ...]:
+    with contextlib.closing(Exploration(plain.of(BOUNDS), place)) as exploration:
+        assert exploration.run(nobody, lambda: True, REORDERINGS)
+        return figures(exploration)
+
+
+@pytest.fixture(scope="module")
+def alone() -> tuple[int, ...]:
+    return explored(here(1))
+
+
+@pytest.mark.parametrize(
+    "place", [here(3), functools.partial(workers.in_processes, count=2)], ids=["here", "processes"]
+)
+def test_no_figure_depends_on_the_number_of_shards(place: Place, alone: tuple[int, ...]) -> None:
+    before = set(multiprocessing.active_children())
+    assert explored(place) == alone
+    assert set(multiprocessing.active_children()) <= before
+
+
+def test_a_search_that_is_stopped_and_continued_on_other_shards_ends_as_one_that_is_not(
+    alone: tuple[int, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(search, "ROUND", 7)
+    monkeypatch.setattr(queue, "IN_MEMORY", 11)  # most states are in the queues' files
+    file, rounds, shards, stops = tmp_path / "saved", count(1), cycle((3, 1, 2)), 0
+    parts = Exploration(plain.of(BOUNDS))
+    while not parts.run(nobody, lambda: next(rounds) % 45 != 0, REORDERINGS):
+        with contextlib.closing(parts):
+            parts.save(file)
+        parts = Exploration.load(file, here(next(shards)))
+        stops += 1
+    parts.close()
+    assert stops > 3
+    assert figures(parts) == alone
+
+
+@pytest.mark.parametrize(
+    ("bug", "bounds", "promise"),
+    [("half-quorum", BOUNDS, "evidence"), ("own-vote-not-counted", ExplorationBounds(2), "convergence")],
+)
+def test_the_way_to_a_violation_leads_back_through_all_shards(
+    bug: str, bounds: ExplorationBounds, promise: str
+) -> None:
+    with contextlib.closing(Exploration(plain.of(bounds, bug), here(3))) as exploration:
+        exploration.run(lambda way: Retelling(exploration.ensembles, None).retell(way).valid is False, lambda: True, 0)
+    assert exploration.found is not None
+    assert promise in Retelling(plain.of(bounds, bug), None).retell(exploration.found).broken
+    assert (exploration.longest_ms == NEVER_MS) == (promise == "convergence")
+
+
+def test_a_cluster_finds_the_same_and_keeps_nothing_and_a_worker_that_dies_ends_the_search(
+    cluster: Cluster, alone: tuple[int, ...]
+) -> None:
+    from distributed import Client
+
+    place = functools.partial(workers.on_cluster, scheduler=cluster.address)
+    assert explored(place) == alone
+    with Client(cluster.address) as client:  # type: ignore[no-untyped-call]
+        deadline = time.monotonic() + DEADLINE_S
+        while any(client.run(lambda dask_worker: len(dask_worker.state.actors)).values()):
+            assert time.monotonic() < deadline, "the workers keep their shards"
+            time.sleep(0.1)
+
+    def kill_one() -> bool:
+        cluster.workers[0].kill()
+        cluster.workers[0].wait(DEADLINE_S)
+        return True
+
+    with contextlib.closing(Exploration(plain.of(BOUNDS), place)) as exploration:
+        assert exploration.shards == 2
+        with pytest.raises(workers.ShardLost, match="a worker died"):
+            exploration.run(nobody, kill_one)
+
+
+def test_a_full_temporary_folder_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(queue, "IN_MEMORY", 1)
+    monkeypatch.setattr("tempfile.TemporaryFile", lambda: Path("/dev/full").open("w+b", buffering=0))  # noqa: SIM115
+    with (
+        contextlib.closing(Exploration(plain.of(BOUNDS))) as exploration,
+        pytest.raises(workers.ShardLost, match="temporary folder: No space left"),
+    ):
+        exploration.run(nobody, lambda: True)
+
+
+# ---- the command -----------------------------------------------------------------------------------------------------
+
+PROGRAM = "import harness.cli.explore as e, harness.cli as c; e.LINE_EVERY_S = 0; c.main()"
+
+
+@contextlib.contextmanager
+def under_way(results: Path) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
+    """An exploration of some minutes in two processes, after its first rounds; and these two."""
+    words = [sys.executable, "-c", PROGRAM, "explore", "--jobs", "2", "--results", str(results), "--json"]
+    process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, process_group=0)
+    with process:
+        try:
+            assert process.stderr is not None
+            assert all("waiting" in process.stderr.readline() for _ in range(5))
+            children = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
+            yield process, [int(pid) for pid in children if b"spawn_main" in Path(f"/proc/{pid}/cmdline").read_bytes()]
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
+def test_a_signal_to_all_processes_loses_nothing(
+    number: signal.Signals, alone: tuple[int, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with under_way(tmp_path) as (process, _):
+        os.killpg(process.pid, number)
+        said, _ = process.communicate(timeout=DEADLINE_S)
+    result = json.loads(said)
+    assert (process.returncode, result["stopped"], result["lost"]) == (2, "interrupted", False)
+    assert shlex.split(result["continue"])[2:] == ["--resume", result["resume"], "--jobs", "2"]
+    with contextlib.closing(Exploration.load(Path(result["resume"]))) as saved:
+        assert (saved.states, saved.waiting) == (result["states"], result["waiting"])
+    limit = max(REORDERINGS, saved.reorderings)
+    assert explore("--resume", result["resume"], "--reorderings", limit, "--results", tmp_path, "--json") == 0
+    assert limit > REORDERINGS or json.loads(capsys.readouterr().out)["states"] == alone[0]
+
+
+def test_an_exploration_whose_worker_is_killed_is_unknown_and_saves_nothing(tmp_path: Path) -> None:
+    with under_way(tmp_path) as (process, (one, _)):
+        os.kill(one, signal.SIGKILL)
+        said, complaints = process.communicate(timeout=DEADLINE_S)
+    result = json.loads(said)
+    assert (process.returncode, result["valid"], result["stopped"]) == (2, "unknown", "a worker died")
+    assert "Traceback" not in complaints
+    assert list(tmp_path.rglob("*.exploration*")) == []
+
+
+def test_workers_end_with_an_exploration_that_is_killed(tmp_path: Path) -> None:
+    with under_way(tmp_path) as (process, children):
+        assert len(children) == 2
+        process.kill()
+        process.communicate(timeout=DEADLINE_S)  # the workers have the same pipes, which end with the last of them
