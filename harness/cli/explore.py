@@ -283,7 +283,7 @@ def _in_words(result: dict[str, Any]) -> list[str]:
     within = ", ".join(counted(count, *names.get(name, (name[:-1],))) for name, count in bounds.items())
     orders = "every order of events" if result["every_order"] else _orders(result["reorderings"])
     if result["valid"] is False:
-        first = [result["summary"], f"The shortest way there takes {counted(result['steps'], 'step')}."]
+        first = [result["summary"], f"The way there takes {counted(result['steps'], 'step')}."]
     elif result["complete"]:
         first = [f"Complete within these bounds: {within}; {orders}."]
         longest_s = result["longest_without_leader_s"]

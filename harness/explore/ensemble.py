@@ -12,7 +12,7 @@ and what is left of the bounds.  `ways` gives all that can happen next.  The rul
 4.  A server dies at any time, between any two effects, and starts again at any time.
 5.  Of all ways on, the first is the *usual* one.  To take another one is a *reordering*.  A fault is none, nor is its
     end while nothing else is going on.  The search takes the states of few reorderings first.
-6.  Messages to different servers commute.  Where two of them are both reorderings, only one order is tried: the lower
+6.  Events at different servers commute.  Where two of them are both reorderings, only one order is tried: the lower
     sid first.  After a message to n3, one that was waiting for n1 is *asleep* (Godefroid's sleep sets, one step deep):
 
         s ---- to n1 ----> a ---- to n3 ----> t         tried
@@ -99,23 +99,25 @@ class Way(msgspec.Struct, gc=False):
     acts: tuple[tuple[Any, ...], ...] = ()
     wrong: str = ""
     asleep: int = 0
-    """The messages that need not be tried next, as the sum of their `bit`."""
+    """The events that need not be tried next, as the sum of their `bit`."""
     usual: bool = False
 
 
 Due = tuple[Callable[[State, int, Any], Way], int, Any, int, int]
-"""What can happen without a fault and before time passes: a function of a state and the next two that makes the way.
-Of a message on an open connection, its receiver's sid and its `bit` follow; otherwise 0 and 0."""
+"""What can happen without a fault and before time passes: a function that makes the way, its arguments besides the
+state, the servers that take part, as bits, and the event's `bit`, or 0 if it is never asleep."""
+
+ARRIVAL, ENDING, TIMEOUT = range(3)
 
 
-def bit(sid: int, label: int) -> int:
-    """Names the next message that this server gets on this connection.  Other servers' steps do not change labels."""
-    return 1 << 8 * label + sid
+def bit(sid: int, kind: int, which: int) -> int:
+    """Names an event by the label of its connection, or the place of its timer.  No other server changes these."""
+    return 1 << 8 * (3 * which + kind) + sid if which >= 0 else 0
 
 
-def asleep_after(sid: int, due: list[Due]) -> int:
-    """Which of the messages that are due are asleep when one was delivered to this server out of turn."""
-    return sum([message for _, _, _, receiver, message in due if receiver < sid])
+def asleep_after(servers: int, due: list[Due]) -> int:
+    """Which of the events that are due are asleep after one that these servers took out of turn."""
+    return sum([event for _, _, _, theirs, event in due if theirs < servers and not theirs & servers])
 
 
 class Ensembles:
@@ -164,8 +166,7 @@ class Ensembles:
 
     def settled(self, state: State) -> bool:
         """Nothing is left to happen: every server serves under one leader, and all that the bounds allow has been."""
-        _, links, rest = state
-        return not any(rest[:4]) and self.agreed(state) and not any(link[6] or link[7] for link in links)
+        return not any(state[2][:4]) and self.agreed(state) and not self._due(state)
 
     def differ(self, state: State) -> bool:
         """Whether servers that serve under one leader, with nothing under way, hold different writes, or lost one."""
@@ -203,13 +204,13 @@ class Ensembles:
         return self._within(ways), len(due) > 1 or bool(due and (down or state[2][DIVIDED]))
 
     def reordered(self, state: State, asleep: int) -> list[Way]:
-        """The ways that take a reordering, but for messages that are asleep."""
+        """The ways that take a reordering, but for events that are asleep."""
         due, ways = self._due(state), []
-        for happen, at, what, receiver, message in due[1:]:
-            if not message & asleep:
+        for happen, at, what, servers, event in due[1:]:
+            if not event & asleep:
                 ways.append(way := happen(state, at, what))
-                if receiver and not state[2][DIVIDED]:  # across a cut, a send and a close do not commute
-                    way.asleep = asleep_after(receiver, due)
+                if not state[2][DIVIDED]:  # across a cut, a send and a close do not commute
+                    way.asleep = asleep_after(servers, due)
         return self._within([*ways, *(self._recoveries(state) if due else ())])
 
     def _within(self, ways: list[Way]) -> list[Way]:
@@ -240,18 +241,18 @@ class Ensembles:
             if not (sent or answered or status == DIALLING) or (cut and self._is_cut(cut, link)):
                 continue
             if status == DIALLING:
-                due.append((self._dial_arrives, at, 0, 0, 0))
+                due.append((self._dial_arrives, at, 0, 1 << link[1] | 1 << link[2], bit(link[1], ARRIVAL, link[3])))
             for end, queue in ((1, sent), (0, answered)):
                 if not queue:
                     continue
+                sid, label = link[1 + end], link[3 + end]
                 if queue[0] >= 0:
-                    sid, label = (0, 0) if link[3 + end] == UNTOLD else (link[1 + end], link[3 + end])
-                    due.append((self._message_arrives, at, end, sid, sid and bit(sid, label)))
+                    due.append((self._message_arrives, at, end, 1 << sid, bit(sid, ARRIVAL, label)))
                 if queue[0] < 0 or queue[-1] == DEAD:
-                    due.append((self._end_arrives, at, end, 0, 0))
+                    due.append((self._end_arrives, at, end, 1 << sid, bit(sid, ENDING, label)))
         for sid, number in enumerate(servers, 1):
-            for name in self.local[number].due:
-                due.append((self._timer, sid, name, 0, 0))  # noqa: PERF401 - mostly there is none
+            if names := self.local[number].due:
+                due += [(self._timer, sid, name, 1 << sid, bit(sid, TIMEOUT, at)) for at, name in enumerate(names)]
         return due + expired
 
     def _dial_arrives(self, state: State, at: int, end: int) -> Way:

@@ -14,7 +14,7 @@ IN_MEMORY = 5_000
 """Maximum number of states that a queue holds in memory at either end."""
 
 Waiting = tuple[int, int, State]
-"""A state's fingerprint, the messages that are asleep in it, and the state."""
+"""A state's fingerprint, the events that are asleep in it, and the state."""
 
 
 class StateQueue:

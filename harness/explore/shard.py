@@ -84,7 +84,7 @@ class Shard:
         self.usual: dict[int, tuple[int, int]] = {}
         """Where it is not known yet: a state that the usual ways lead to, and the ms that pass until then."""
         self.asleep: dict[int, int] = {}
-        """For each state that a reordering reached, and that was not looked at yet: the messages that are asleep."""
+        """For each state that a reordering reached, and that was not looked at yet: the events that are asleep."""
         self.now, self.next, self.later = StateQueue(), StateQueue(), StateQueue()
         """States to be looked at now, one step on, and for their reorderings."""
         self._pieces: Iterator[Piece] = iter(())

@@ -25,15 +25,27 @@ BEYOND = {
 """Tests of the core and of ensembles with real ZooKeeper servers reach these."""
 
 
-@cache
 def known() -> frozenset[str]:
     """All marks of the core and of the world, as their source has them (the planted bugs' own do not count)."""
-    found = set()
+    return frozenset(_places())
+
+
+def beside(mark: str) -> list[str]:
+    """The other marks of its file, the nearest first.  A run that passes one of them is likely to be close to it."""
+    file, line = _places()[mark]
+    distances = [(abs(at - line), other) for other, (its, at) in _places().items() if its == file and other != mark]
+    return [other for _, other in sorted(distances)]
+
+
+@cache
+def _places() -> dict[str, tuple[Path, int]]:
+    """The file and the line of each mark."""
+    found = {}
     for folder in (Path(node.__file__).parent, Path(__file__).parent):
-        for file in folder.rglob("*.py"):
-            if file.parent.name == "bugs":
+        for file in sorted(folder.rglob("*.py")):
+            if file.parent.name == "bugs" or ".reached(" not in (source := file.read_text(encoding="utf-8")):
                 continue
-            for call in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
+            for call in ast.walk(ast.parse(source)):
                 if (
                     isinstance(call, ast.Call)
                     and isinstance(call.func, ast.Attribute)
@@ -41,8 +53,8 @@ def known() -> frozenset[str]:
                     and call.args
                     and isinstance(call.args[0], ast.Constant)
                 ):
-                    found.add(str(call.args[0].value))
-    return frozenset(found)
+                    found[str(call.args[0].value)] = (file, call.lineno)
+    return found
 
 
 def never(reached: Iterable[str]) -> list[str]:

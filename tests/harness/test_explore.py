@@ -143,15 +143,15 @@ def test_what_is_asleep_is_reached_in_the_other_order_under_every_kind_of_fault(
     assert plain.left_out_on_random_ways(bug, ways=3) > 20
 
 
-def neither_order(sid: int, due: list[Due]) -> int:
-    return sum(message for _, _, _, receiver, message in due if receiver != sid)
+def neither_order(servers: int, due: list[Due]) -> int:
+    return sum(event for _, _, _, theirs, event in due if not theirs & servers)
 
 
-def to_the_same_server_too(sid: int, due: list[Due]) -> int:
-    return sum(message for _, _, _, receiver, message in due if receiver <= sid)
+def at_the_same_server_too(servers: int, due: list[Due]) -> int:
+    return sum(event for _, _, _, theirs, event in due if theirs <= servers)
 
 
-@pytest.mark.parametrize("broken", [neither_order, to_the_same_server_too])
+@pytest.mark.parametrize("broken", [neither_order, at_the_same_server_too])
 def test_a_sleep_set_that_leaves_out_too_much_is_noticed(
     broken: Callable[[int, list[Due]], int], monkeypatch: pytest.MonkeyPatch
 ) -> None:

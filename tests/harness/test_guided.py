@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from checker.history import Op
+from harness.simulator import marks
 from harness.simulator.branching import RunRecipe
 from harness.simulator.catalogue import planted
 from harness.simulator.guided import mutation, search
@@ -105,6 +106,26 @@ def test_the_corpus_goes_back_to_what_is_rare_and_keeps_the_ways_with_the_fewest
     chosen = [corpus.choose() for _ in range(2000)]
     assert Counter(departure.instant.at for departure in chosen[:20])[2] >= 18
     assert {departure.faults for departure in chosen if departure.instant.at == 1} == {1}
+
+
+def test_the_same_state_is_a_new_feature_when_it_is_reached_from_another() -> None:
+    trace = Trace()
+    THREE.run(watch=trace.watch)
+    edges = [feature for feature in trace.reached if len(feature) == 3]
+    assert len({feature[:2] for feature in edges}) < len(edges)
+    assert all(feature[:2] != feature[2] for feature in edges)
+
+
+def test_to_aim_at_a_mark_the_corpus_goes_back_to_the_nearest_one_that_was_reached() -> None:
+    nearest, further, *_ = marks.beside("follower-ahead")
+    corpus = Corpus(random.Random(1), rarity=1.0)
+
+    def reach(mark: str, at: int) -> set[int]:
+        corpus.add([((mark,), Departure(Course(THREE, 0, {}, {}), Instant(at, None), 1))])
+        return {corpus.aim(["follower-ahead"]).instant.at for _ in range(50)}
+
+    assert (reach("half-open", 1), reach("round-jump", 2)) == ({1}, {1, 2}), "these are in other files"
+    assert (reach(further, 3), reach(nearest, 4)) == ({3}, {4})
 
 
 # ---- the search ------------------------------------------------------------------------------------------------------

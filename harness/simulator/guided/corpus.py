@@ -1,12 +1,13 @@
 """The instants that are worth going back to, and which one is next.
 
-The model.  The corpus is a tree: the disks of a feature (`harness.simulator.guided.trace`), below them its detail, and
-below that a few instants at which runs reached it.  The rules:
+The model.  The corpus is a tree: the disks of a feature (`harness.simulator.guided.trace`), below them its detail, then
+its edge, and below that a few instants at which runs reached it.  The rules:
 
 1.  A niche's *energy* is 1 / (1 + visits).  A run that passes through it is a visit, and so is each time that it is
     chosen.  So a new niche gets several runs soon, and one that every run reaches gets hardly any.
-2.  The search chooses disks by their energy, then a detail by its energy, then one of its instants.
+2.  The search chooses disks by their energy, then a detail and an edge by theirs, then one of its instants.
 3.  A niche keeps the instants that took the fewest faults.  Among equals chance decides, so other knobs get a turn.
+4.  To *aim* at a mark that no run has reached, it goes back to the nearest mark in the source that one has.
 
 Memory: at most `KEPT` instants for each feature, and their recipes.
 """
@@ -14,8 +15,9 @@ Memory: at most `KEPT` instants for each feature, and their recipes.
 from __future__ import annotations
 
 import random
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Sequence
 
+from harness.simulator import marks
 from harness.simulator.guided.mutation import Departure
 from harness.simulator.guided.trace import Feature
 
@@ -48,17 +50,24 @@ class Corpus:
     def add(self, reached: Iterable[tuple[Feature, Departure]]) -> None:
         """Takes what one run reached."""
         passed = set()
-        for (disks, detail), departure in reached:
-            outer = self._root.child(disks)
-            passed.add(outer)
-            niche = outer.child(detail)
-            niche.visits += 1
+        for feature, departure in reached:
+            niche = self._root
+            for part in feature:
+                niche = niche.child(part)
+                passed.add(niche)
             kept = niche.departures
             kept.insert(self._rng.randint(0, len(kept)), departure)
             kept.sort(key=lambda one: one.faults)
             del kept[KEPT:]
-        for outer in passed:
-            outer.visits += 1
+        for niche in passed:
+            niche.visits += 1
+
+    def aim(self, missing: Sequence[str]) -> Departure:
+        """An instant close to one of these marks, if there is one, or any.  Raises IndexError if it is empty."""
+        for mark in marks.beside(self._rng.choice(missing)) if missing else ():
+            if (niche := self._root.below.get(mark)) is not None:
+                return self._rng.choice(niche.departures)
+        return self.choose()
 
     def choose(self) -> Departure:
         """Raises IndexError if it is empty."""

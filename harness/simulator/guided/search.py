@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from checker.vacuity import NO_FAULT
 from harness.runs import drawing
+from harness.simulator import marks
 from harness.simulator.branching import RunRecipe
 from harness.simulator.guided import mutation
 from harness.simulator.guided.corpus import Corpus
@@ -35,7 +36,7 @@ DRAWN_FIRST, DRAWN_EVERY = 10, 5
 
 
 class Tactics(NamedTuple):
-    """How a search goes about it.  `tests/benchmarks/test_search.py` turns each off, to show what it is worth."""
+    """How a search goes about it.  `tests/benchmarks/search_trials.py` turns some off, to show what they are worth."""
 
     returns: float = 0.9
     """The share of short runs that leave an earlier one; the others are fresh."""
@@ -43,6 +44,8 @@ class Tactics(NamedTuple):
     """The share of those that draw chance anew when they leave it."""
     rarity: float = 1.0
     """How much it prefers what few runs have reached: see `Corpus`."""
+    aims: float = 0.1
+    """The share of returns that go to an instant close to a mark that the search has not reached."""
 
 
 USUAL = Tactics()
@@ -53,18 +56,23 @@ def runs(base: RunRecipe, tactics: Tactics = USUAL) -> Iterator[tuple[RunRecipe,
     rng = random.Random(f"guided {base.seed}")
     corpus = Corpus(rng, tactics.rarity)
     act_s = drawing.act_s(run_value(base.seed, base.servers, base.bug, base.settings))
+    reached: set[str] = set()
     for number in range(RUNS):
         if number < DRAWN_FIRST or number % DRAWN_EVERY == 0:
             recipe = base._replace(seed=rng.randrange(SEED_MAX))
-            yield recipe, recipe.run()
+            run = recipe.run()
+            reached.update(run.reached)
+            yield recipe, run
             continue
         if corpus and rng.random() < tactics.returns:
-            recipe = mutation.leaving(corpus.choose(), rng.random() < tactics.reseeds, rng)
+            departure = corpus.aim(marks.never(reached)) if rng.random() < tactics.aims else corpus.choose()
+            recipe = mutation.leaving(departure, rng.random() < tactics.reseeds, rng)
         else:
             recipe = mutation.fresh(base, rng)
         trace = Trace()
         run = recipe.run(watch=trace.watch)
         corpus.add(mutation.departures(recipe, run.ops, trace))
+        reached.update(run.reached)
         if run.valid is not True:
             longer = mutation.with_acts(recipe, act_s)
             again = longer.run()

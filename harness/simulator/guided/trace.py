@@ -1,10 +1,11 @@
 """What one run reached, and at which instants.
 
-The model.  Whenever a server reports a state or stops, the ensemble is reduced to a *feature*, which has two parts:
+The model.  Whenever a server reports a state or stops, the ensemble is reduced to a *feature*, which has three parts:
 
     disks    for each server: its accepted epoch against the highest current epoch, whether it has that epoch, and
              whether it has the last transaction; and whether anything was written in that epoch
     detail   the same for each server, together with its role and phase
+    edge     both, as they were before: the same state is news when it is reached from another
 
 Servers are sorted, and no epoch or zxid appears.  So the same situation in another epoch, with other servers, is no
 news.  Disks come first because they outlast every fault: a bug that needs many faults builds its case there.
@@ -32,7 +33,8 @@ EVENTS = {event: lines[0] for lines, event in {lines: event for event, lines in 
 AHEAD_MAX = 2
 """Accepted epochs further ahead are not told apart.  At 2 the next leader's epoch may be too low for the server."""
 
-Feature = tuple[Hashable, Hashable]
+Feature = tuple[Hashable, ...]
+"""Disks, detail and edge; or a mark alone."""
 
 
 class Occurrence(NamedTuple):
@@ -61,6 +63,7 @@ class Trace:
         self._last: Occurrence | None = None
         self._marks: dict[str, int] = {}
         self._storming = False
+        self._now: tuple[Hashable, ...] = ()
 
     def watch(self, world: World, host: str, f: str, value: Any) -> None:
         if not world.stormy:
@@ -74,9 +77,11 @@ class Trace:
             return
         instant = Instant(world.now, self._last)
         if self._storming:
-            self.reached.setdefault(self._feature(world), instant)
+            before, self._now = self._now, self._state(world)
+            if self._now != before:
+                self.reached.setdefault((*self._now, before), instant)
             for mark, _ in sorted(world.marks.items() - self._marks.items()):
-                self.reached.setdefault((mark, None), instant)
+                self.reached.setdefault((mark,), instant)
         else:  # the schedule begins when all serve
             self._storming = sum(phase == "broadcast" for _, phase in self._doing.values()) == len(world.hosts)
         self._marks = world.marks.copy()
@@ -88,7 +93,7 @@ class Trace:
                 self._came[event] = now
                 return
 
-    def _feature(self, world: World) -> Feature:
+    def _state(self, world: World) -> tuple[Hashable, Hashable]:
         disks = [host.disk for host in world.hosts.values()]
         zxids = [disk.log[-1].zxid if disk.log else disk.snapshot_zxid for disk in disks]
         epochs = [(disk.epochs["acceptedEpoch"], disk.epochs["currentEpoch"]) for disk in disks]
