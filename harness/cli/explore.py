@@ -6,6 +6,7 @@ import contextlib
 import functools
 import gc
 import json
+import os
 import re
 import shlex
 import sys
@@ -34,6 +35,8 @@ from node import bugs
 from node.protocol.server import Server
 
 LINE_EVERY_S = 5.0
+GIVE_UP_S = 10.0
+"""Seconds after the first Ctrl-C in which further ones are ignored."""
 _UNITS = {"M": 20, "G": 30, "T": 40}
 
 
@@ -47,6 +50,10 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic in new version
         if found is None:
             self.fail(f"{value} is not an amount of memory, such as 500M or 4G", param, ctx)
         return int(found[1]) << _UNITS[found[2]]
+
+
+def _size(size: int) -> str:
+    return f"{size >> 20}M" if size % 2**30 else f"{size >> 30}G"
 
 
 @click.command("explore")
@@ -66,7 +73,7 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic in new version
     "--memory", "memory_max", metavar="4G", type=Size(), default="4G", help="Stop when all processes hold this much."
 )
 @click.option("--jobs", type=click.IntRange(1, 256), default=1, help="Number of processes.")
-@click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster.")
+@click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster, not in --jobs.")
 @click.option(
     "--resume", metavar="FILE", type=click.Path(path_type=Path), help="Continue an exploration that was stopped."
 )
@@ -103,13 +110,9 @@ def explore(
     """
     folders.check_place(results)
     if resume is not None:
-        given = [
-            name for name in ("servers", "crashes", "partitions", "epochs", "writes", "bug") if _is_given(ctx, name)
-        ]
-        if given:
-            raise UsageError(
-                f"--{given[0]}: the exploration in {resume} has its own", remedy=f"Leave out --{given[0]}."
-            )
+        for name in (*ExplorationBounds._fields, "bug"):
+            if _is_given(ctx, name):
+                raise UsageError(f"--{name}: the exploration in {resume} has its own", remedy=f"Leave out --{name}.")
     elif bug and bug not in bugs.names():
         raise UsageError(f"--bug {bug}: there is no such bug", remedy=f"There are: {', '.join(bugs.names())}.")
     if scheduler and _is_given(ctx, "jobs"):
@@ -129,8 +132,11 @@ def explore(
         result = _result(exploration, watch, results, resume)
     if "resume" in result:  # the file has the bounds of the ensemble, and nothing else
         again = ["onethrone", "explore", "--resume", result["resume"]]
-        for name, value in (("reorderings", reorderings), ("jobs", jobs), ("scheduler", scheduler)):
+        given = {"reorderings": reorderings, "until": f"{until or 0:g}", "jobs": jobs, "scheduler": scheduler}
+        for name, value in (given | {"results": results}).items():
             again += [f"--{name}", str(value)] if _is_given(ctx, name) else []
+        if _is_given(ctx, "memory_max") and not watch.out_of_memory:
+            again += ["--memory", _size(memory_max)]
         result["continue"] = shlex.join(again)
     click.echo(json.dumps(result) if as_json else "\n".join(_in_words(result)))
     return exits.of(result["valid"])
@@ -167,6 +173,8 @@ class _ExplorationWatch:
         self.quiet = quiet
         self.stopped = ""
         """Why, in words."""
+        self.interrupted_at: float | None = None
+        self.out_of_memory = False
         self.lost = False
         """A shard is lost, so nothing can be saved."""
         self.began = self.said_at = time.monotonic()
@@ -187,7 +195,15 @@ class _ExplorationWatch:
         self.stopped, self.lost = str(error), True
 
     def interrupted(self, number: int, frame: FrameType | None) -> None:
+        """The search stops after its round, which never ends if a worker is frozen."""
         self.stopped = self.stopped or "interrupted"
+        if self.interrupted_at is None:
+            self.interrupted_at = time.monotonic()
+            if not self.quiet:  # not by `print`: the signal may have come in the middle of one
+                with contextlib.suppress(OSError):
+                    os.write(2, f"saving; to give up, press Ctrl-C again after {GIVE_UP_S:g} s\n".encode())
+        elif time.monotonic() - self.interrupted_at > GIVE_UP_S:
+            signals.interrupt(number, frame)
 
     def _is_broken(self, choices: list[int]) -> bool:
         return Retelling(self.exploration.ensembles, None).retell(choices).valid is False
@@ -195,9 +211,10 @@ class _ExplorationWatch:
     def _go_on(self) -> bool:
         now = time.monotonic()
         if self.until_s is not None and now - self.began > self.until_s:
-            self.stopped = self.stopped or f"{self.until_s:g} s are over"
+            self.stopped = self.stopped or f"the time is up after {self.until_s:g} s"
         elif self.exploration.memory > self.memory_max:
-            self.stopped = self.stopped or f"it takes more than {self.memory_max / 2**30:g} GB of memory"
+            self.out_of_memory = True
+            self.stopped = self.stopped or f"it takes more than --memory {_size(self.memory_max)}"
         if not self.quiet and now - self.said_at >= LINE_EVERY_S:
             self.said_at = now
             it = self.exploration
@@ -218,7 +235,7 @@ def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, r
         "bounds": ensembles.bounds._asdict(),
         "bug": ensembles.bug or None,
         "complete": complete,
-        "every_order": bool(exploration.states) and not exploration.waiting,
+        "every_order": exploration.every_order,
         "reorderings": exploration.explored,
         "states": exploration.states,
         "transitions": exploration.transitions,
@@ -261,7 +278,8 @@ def _keep(exploration: Exploration, results: Path) -> dict[str, Any]:
     try:
         verdict = keep(exploration.ensembles, exploration.found or [], folder.path, _command(exploration.ensembles))
     except OSError as error:
-        raise HarnessError(f"{folder.path}: the run cannot be kept: {error.strerror or error}") from None
+        why = f"a promise is broken, but its run cannot be kept: {error.strerror or error}"
+        raise HarnessError(f"{folder.path}: {why}", remedy="Make room, and explore again.") from None
     finally:
         folder.end()
     return {"summary": verdict.summary, "broken": list(verdict.broken), "run": str(folder.path)}
@@ -273,7 +291,9 @@ def _save(exploration: Exploration, results: Path, resumed: Path | None) -> Path
         file.parent.mkdir(parents=True, exist_ok=True)
         exploration.save(file)
     except OSError as error:
-        raise HarnessError(f"{file}: the exploration cannot be saved: {error.strerror or error}") from None
+        why = f"the exploration cannot be saved: {error.strerror or error}"
+        left = " The file is as it was before." if resumed else ""
+        raise HarnessError(f"{file}: {why}", remedy=f"It had explored {_orders(exploration.explored)}.{left}") from None
     return file
 
 

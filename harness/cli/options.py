@@ -80,4 +80,5 @@ def dask_workers(scheduler: str) -> int:
     except ImportError:
         raise UsageError("--scheduler needs Dask", remedy="Install it: pip install 'onethrone[dask]'") from None
     except ClusterGone as error:
-        raise UsageError(f"--scheduler {scheduler}: {error}", remedy="Start one with `dask scheduler`.") from None
+        remedy = "Start `dask scheduler` and at least one `dask worker tcp://HOST:PORT`, and give that address."
+        raise UsageError(f"--scheduler {scheduler}: {error}", remedy=remedy) from None

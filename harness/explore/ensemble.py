@@ -195,11 +195,12 @@ class Ensembles:
         due = self._due(state)
         if due:
             happen, at, what, _, _ = due[0]
-            usual = happen(state, at, what)
+            ways = [happen(state, at, what)]
         else:
-            usual = self._later(state)
-        usual.usual = True
-        ways = [usual, *self._faults(state), *(() if due else self._recoveries(state))]
+            ways = self._later(state)
+        if ways:
+            ways[0].usual = True
+        ways += [*self._faults(state), *(() if due else self._recoveries(state))]
         down = self.bounds.crashes and any(self.local[number].server is None for number in state[0])
         return self._within(ways), len(due) > 1 or bool(due and (down or state[2][DIVIDED]))
 
@@ -307,11 +308,13 @@ class Ensembles:
             before = Way((servers, (*others, tuple(changed)), rest))
         return self._step(before, link[1 + end], (LOST, link[3 + end], "Connection timed out"))
 
-    def _later(self, state: State) -> Way:
-        """Time passes until something is due."""
+    def _later(self, state: State) -> list[Way]:
+        """Time passes until something is due.  There is no such way while all servers are down."""
         servers, links, rest = state
         dues = [due for number in servers for due, _ in self.local[number].timers]
         dues += [due for link in links for due in link[8:] if due > 0 and self._is_cut(rest[DIVIDED], link)]
+        if not dues:
+            return []
         passed = min(dues)
         step = self.steps.step
         servers = tuple([self._aged(step, number, passed) for number in servers])
@@ -323,7 +326,7 @@ class Ensembles:
                 for link in links
             ]
         )
-        return Way((servers, links, rest), ((0, (LATER, passed), -1),))
+        return [Way((servers, links, rest), ((0, (LATER, passed), -1),))]
 
     def _aged(self, step: Any, number: int, passed: int) -> int:
         return number if self.local[number].server is None else step(number, (LATER, passed)).after

@@ -172,7 +172,7 @@ class LocalSteps:
 
     def _ended(self, state: LocalState, why: str) -> LocalStep:
         dead = self._number(state.sid, None, state.disk, (), state.said, why)
-        return LocalStep(dead, (), (GONE,) * len(state.conns), (dead,), (0,), why)
+        return LocalStep(dead, (), (GONE,) * (len(state.conns) + 1), (dead,), (0,), why)  # one may be new
 
     def _run(self, state: LocalState, event: LocalEvent, conns: list[Connection | None]) -> tuple[Server, list[Effect]]:
         if event[0] == START:

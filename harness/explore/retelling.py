@@ -143,6 +143,8 @@ class Retelling:
         try:
             effects = self._start(told) if event[0] == START else self._tell(told, event)
         except Exception as error:
+            if not step.wrong:  # not the core's: a journal cannot be written
+                raise
             if told.server is not None:  # no promise is broken by that, but the search must not end as complete
                 raise HarnessError(step.wrong, remedy="Fix the core, and explore again.") from error
             told.number = step.after

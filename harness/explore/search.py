@@ -28,10 +28,9 @@ from typing import IO, Any
 
 from harness import HarnessError, UsageError
 from harness.explore.ensemble import Ensembles, State
-from harness.explore.shard import NEVER_MS, SHARED, Holding, Mail, Shard, Suspicion, memory, passed_ms
+from harness.explore.shard import NEVER_MS, SHARED, Holding, Mail, Shard, Suspicion, memory, passed_ms, version
 from harness.explore.workers import Shards, in_this_process
 from harness.results import files
-from node.agent.agent import code_version
 
 ROUND = 1_000
 """Maximum number of states that a shard looks at in one round.  Between rounds the search can be stopped."""
@@ -48,7 +47,10 @@ Confirm = Callable[[list[int]], bool]
 Place = Callable[[Ensembles], Shards]
 """Makes the shards: see `harness.explore.workers`."""
 
-_SAVED = ("longest_ms", "transitions", "settled", "beyond", "dismissed", "reorderings", "depth", "deepest", "seconds")
+_SAVED = (
+    *("longest_ms", "transitions", "settled", "beyond", "dismissed"),
+    *("reorderings", "explored", "depth", "deepest", "seconds"),
+)
 
 
 class Exploration:
@@ -66,6 +68,8 @@ class Exploration:
         self.dismissed = 0
         """Ways that looked wrong, and broke no promise."""
         self.reorderings = 0
+        self.explored = -1
+        """Up to how many reorderings every order was explored and judged; -1 before the usual order is."""
         self.depth = self.deepest = 0
         """Steps since the last reordering or the start of all servers, that one included; and the most.  At depth 0
         the states of fewer reorderings are looked at for their next one."""
@@ -97,9 +101,9 @@ class Exploration:
         return memory() + (0 if self._shards.here else self._held.memory)
 
     @property
-    def explored(self) -> int:
-        """Up to how many reorderings every order was explored; -1 before the usual order is done."""
-        return self.reorderings - bool(self._held.now or self._held.next or not self.states)
+    def every_order(self) -> bool:
+        """Whether no state is left, with any number of reorderings."""
+        return self.explored == self.reorderings and not self.waiting
 
     def run(self, confirm: Confirm, go_on: Callable[[], bool], reorderings: int | None = None) -> bool:
         """Searches until a promise is broken, no state within the limit of reorderings is left, or `go_on` says no.
@@ -120,6 +124,7 @@ class Exploration:
                 self.deepest = max(self.deepest, self.depth)
             else:
                 self._look_for_leaders(confirm)
+                self.explored = self.reorderings - (self.found is not None)
                 if self.found is not None or not self._held.later or self.reorderings >= limit:
                     break
                 self._count(self._shards.all(Shard.go_on_with, "later"))
@@ -264,5 +269,5 @@ def _crc(file: IO[bytes]) -> int:
 
 
 def _begin() -> bytes:
-    """What a saved exploration begins with.  The states of another core would be other states."""
-    return f"onethrone exploration 3 {code_version()}\n".encode()
+    """What a saved exploration begins with.  The states of other code would be other states."""
+    return f"onethrone exploration {version()}\n".encode()

@@ -14,16 +14,19 @@ search (`harness.explore.search`) delivers it before the next round.
 
 from __future__ import annotations
 
+import hashlib
 import marshal
 import os
 import pickle
+import sys
 import time
 from collections.abc import Iterator
+from functools import cache
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from harness.explore.ensemble import Ensembles, State, Way
+from harness.explore.ensemble import SETTINGS, Ensembles, State, Way
 from harness.explore.local import LATER
 from harness.explore.numbering import MS
 from harness.explore.queue import IN_MEMORY, StateQueue
@@ -91,7 +94,7 @@ class Shard:
         self._clock_s = time.process_time()
 
     def version(self, _: None) -> str:
-        return code_version()
+        return version()
 
     def close(self) -> None:
         for name in _QUEUES:
@@ -258,6 +261,15 @@ def _in_pieces(table: dict[Any, Any]) -> Iterator[list[Any]]:
     entries = iter(table.items())
     while piece := [*islice(entries, IN_MEMORY)]:
         yield piece
+
+
+@cache
+def version() -> str:
+    """A digest of all that states and fingerprints depend on: the core, its settings, this package, and Python."""
+    made_of = hashlib.sha256(f"{code_version()} {SETTINGS} {sys.version_info[:2]}".encode())
+    for source in sorted(Path(__file__).parent.glob("*.py")):
+        made_of.update(source.read_bytes())
+    return made_of.hexdigest()[:16]
 
 
 def passed_ms(way: Way) -> int:

@@ -9,24 +9,26 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import multiprocessing
+import pickle
 import signal
+import socket
+import subprocess
+import sys
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import CancelledError, ProcessPoolExecutor
-from concurrent.futures.process import BrokenProcessPool
+from concurrent.futures import CancelledError
 from typing import Any, TypeVar
 
 from harness import UsageError
 from harness.explore.ensemble import Ensembles
-from harness.explore.shard import Shard
+from harness.explore.shard import Shard, version
 from harness.runs import signals
 from harness.simulator.sweep import connect
-from harness.simulator.worker import die_with_parent
-from node.agent.agent import code_version
 
 CALL_S = 600.0
 """Maximum seconds for one call of a shard.  A round takes about one."""
 _DIED = "a worker died"
+_OUT_OF_REACH = "a worker died, or the cluster cannot be reached"
+_CUT_OFF = (EOFError, pickle.UnpicklingError, ConnectionError)
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -72,16 +74,16 @@ def _losses() -> Iterator[None]:
         yield
     except TimeoutError:
         raise ShardLost(f"a worker did not answer within {CALL_S:g} s") from None
-    except (BrokenProcessPool, CancelledError):
+    except (*_CUT_OFF, CancelledError):
         raise ShardLost(_DIED) from None
     except OSError as error:  # without a number, it is Dask's connection to the worker
-        why = f"the states that wait cannot be kept in the temporary folder: {error.strerror}"
-        raise ShardLost(why if error.errno else _DIED) from None
+        why = f"the states that wait cannot be kept in the temporary folder (TMPDIR): {error.strerror}"
+        raise ShardLost(why if error.errno else _OUT_OF_REACH) from None
 
 
 def in_this_process(ensembles: Ensembles, count: int = 1) -> Shards:
     """They take turns, so more than one is of use only to tests."""
-    shards = [Shard(ensembles.anew() if index else ensembles, index, count) for index in range(count)]
+    shards = [Shard(ensembles.anew() if count > 1 else ensembles, index, count) for index in range(count)]
 
     def call_of(shard: Shard) -> Call:
         return lambda name, argument: lambda: getattr(shard, name)(argument)
@@ -94,53 +96,61 @@ def in_this_process(ensembles: Ensembles, count: int = 1) -> Shards:
 
 
 def in_processes(ensembles: Ensembles, count: int) -> Shards:
-    """The processes are deaf to the signals that end a command: the search needs them to save what they know."""
-    context = multiprocessing.get_context("spawn")
-    pools = [
-        ProcessPoolExecutor(1, context, initializer=_settle, initargs=(ensembles.anew(), index, count))
-        for index in range(count)
-    ]
-    others = set(multiprocessing.active_children())
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, signals.ENDING)  # a child keeps the mask from its first instant
-    try:
-        for pool in pools:
-            pool.submit(int)
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
-    ours = set(multiprocessing.active_children()) - others
+    """Raises ShardLost.
 
-    def call_of(pool: ProcessPoolExecutor) -> Call:
-        def call(name: str, argument: Any) -> Callable[[], Any]:
-            future = pool.submit(_call, name, argument)
-            return lambda: future.result(CALL_S)
-
-        return call
-
-    def close() -> None:
-        for process in ours:
-            process.kill()  # it would take seconds to free millions of states one by one
-        for pool in pools:
-            pool.shutdown(cancel_futures=True)
-
-    return Shards([call_of(pool) for pool in pools], close)
+    Each has a socket of its own, whose end shows a death.  A pool of `concurrent.futures` would wait for ever for the
+    rest of an answer that its process was killed in the middle of.
+    """
+    with contextlib.ExitStack() as stack:
+        try:
+            calls = [_call_of_process(stack, (ensembles.anew(), index, count)) for index in range(count)]
+        except OSError as error:
+            raise ShardLost(f"{count} processes cannot be started: {error.strerror}") from None
+        return Shards(calls, stack.pop_all().close)
 
 
-_shard: list[Shard] = []
-"""In a process of `in_processes`: its shard."""
+def _call_of_process(stack: contextlib.ExitStack, shard: tuple[Ensembles, int, int]) -> Call:
+    """The process has a session of its own, so Ctrl-C does not reach it: the search needs it to save its states."""
+    ours, theirs = socket.socketpair()
+    stack.enter_context(ours).settimeout(CALL_S)
+    with theirs:
+        program = [sys.executable, "-P", "-c", f"import {__name__} as workers; workers.serve()"]
+        process = stack.enter_context(subprocess.Popen(program, stdin=theirs.fileno(), start_new_session=True))
+    stack.callback(process.kill)  # it would take seconds to free millions of states one by one
+    answers = stack.enter_context(ours.makefile("rb"))
+    ours.sendall(pickle.dumps(shard))
+
+    def wait() -> Any:
+        result, error = pickle.load(answers)
+        if error is not None:
+            raise error
+        return result
+
+    def call(name: str, argument: Any) -> Callable[[], Any]:
+        ours.sendall(pickle.dumps((name, argument)))
+        return wait
+
+    return call
 
 
-def _settle(ensembles: Ensembles, index: int, count: int) -> None:
-    die_with_parent()
+def serve() -> None:
+    """A process of `in_processes`.  It ends when its socket does, however the search has ended."""
+    for number in signals.ENDING:
+        signal.signal(number, signal.SIG_IGN)
     gc.disable()  # no state refers to itself, and there are millions
-    _shard.append(Shard(ensembles, index, count))
-
-
-def _call(name: str, argument: Any) -> Any:
-    return getattr(_shard[0], name)(argument)
+    with socket.socket(fileno=0) as ours, ours.makefile("rb") as calls, contextlib.suppress(*_CUT_OFF):
+        shard = Shard(*pickle.load(calls))
+        while True:
+            name, argument = pickle.load(calls)
+            try:
+                answer: tuple[Any, Exception | None] = (getattr(shard, name)(argument), None)
+            except Exception as error:  # noqa: BLE001 - the search raises it
+                answer = (None, error)
+            ours.sendall(pickle.dumps(answer))
 
 
 def on_cluster(ensembles: Ensembles, scheduler: str) -> Shards:
-    """One shard on each worker.  Raises ClusterGone, ShardLost, and UsageError if a worker has another core."""
+    """One shard on each worker.  Raises ClusterGone, ShardLost, and UsageError if a worker has other code."""
     client = connect(scheduler)
     with contextlib.ExitStack() as undo, _losses():
         undo.callback(client.close)
@@ -152,9 +162,11 @@ def on_cluster(ensembles: Ensembles, scheduler: str) -> Shards:
             for index, worker in enumerate(workers)
         ]
         shards = Shards([_call_of_actor(future) for future in made], client.close)
-        for worker, version in zip(workers, shards.all(Shard.version, None), strict=True):
-            if version != code_version():
-                raise UsageError(f"the worker {worker} has another version of Onethrone", remedy="Install this one.")
+        for worker, its in zip(workers, shards.all(Shard.version, None), strict=True):
+            if its != version():
+                raise UsageError(
+                    f"the worker {worker} has another version of Onethrone or Python", remedy="Install the same there."
+                )
         undo.pop_all()
     return shards
 
@@ -168,14 +180,14 @@ def _call_of_actor(made: Any) -> Call:
             with contextlib.suppress(TimeoutError):
                 return future.result(slice_s)
             if made.status != "finished":
-                raise ShardLost(_DIED)
+                raise ShardLost(_OUT_OF_REACH)
         raise TimeoutError
 
     def call(name: str, argument: Any) -> Callable[[], Any]:
         try:
             future = getattr(actor, name)(argument)
         except RuntimeError:  # "Worker holding Actor was lost"
-            raise ShardLost(_DIED) from None
+            raise ShardLost(_OUT_OF_REACH) from None
         return lambda: wait(future)
 
     return call

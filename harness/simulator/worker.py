@@ -23,19 +23,15 @@ def make_processes(jobs: int) -> ProcessPoolExecutor:
 def _prepare() -> None:
     """Ctrl-C is for the sweep, whose death is ours too."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    die_with_parent()
+    threading.Thread(target=_die_with_parent, daemon=True).start()
     compiled.use()
     from harness.simulator import run  # noqa: F401 - so that it is loaded by now
 
     compiled.collect_seldom()
 
 
-def die_with_parent() -> None:
+def _die_with_parent() -> None:
     """Without this a worker of a sweep that was killed waits for its next batch for ever."""
-    threading.Thread(target=_exit_after_parent, daemon=True).start()
-
-
-def _exit_after_parent() -> None:
     parent = parent_process()
     if parent is not None:
         parent.join()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import random
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,6 +18,7 @@ from harness.explore.ensemble import Due, Ensembles, ExplorationBounds, State, W
 from harness.explore.local import forget
 from harness.explore.retelling import Retelling
 from harness.explore.search import Exploration
+from node.protocol.events import Accepted, Effect, Event
 from node.protocol.server import Server
 from tests.harness import plain_exploration as plain
 
@@ -46,6 +49,14 @@ def test_two_servers_elect_a_leader_in_every_order_of_events(
     assert result["settled"] > 1, "there are several ends, and an exploration without one proves nothing"
     assert 0 < result["longest_without_leader_s"] < 9
     assert list(tmp_path.iterdir()) == [], "nothing is kept where nothing was found"
+
+
+def test_servers_that_are_all_down_start_again() -> None:
+    ensembles = Ensembles(ExplorationBounds(2, crashes=2), Server)
+    state = ensembles.first().state
+    for _ in range(2):
+        state = next(way.state for way in ensembles.ways(state) if way.acts[0][1] == (local.DIES,))
+    assert [way.acts[0][:2] for way in ensembles.ways(state)] == [(1, (local.START,)), (2, (local.START,))]
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -191,10 +202,29 @@ class Raises(Server):
         raise KeyError("no role")
 
 
-def test_a_core_that_raises_ends_the_exploration_with_its_own_error() -> None:
-    exploration = Exploration(Ensembles(TWO, Raises))
+class RaisesOnAccepting(Server):
+    def step(self, now: int, event: Event) -> list[Effect]:
+        if isinstance(event, Accepted):
+            raise KeyError("no role")
+        return super().step(now, event)
+
+
+@pytest.mark.parametrize("core", [Raises, RaisesOnAccepting])
+def test_a_core_that_raises_ends_the_exploration_with_its_own_error(core: type[Server]) -> None:
+    exploration = Exploration(Ensembles(TWO, core))
     with pytest.raises(HarnessError, match=r"the core of server \d failed: KeyError: 'no role'"):
         exploration.run(lambda way: Retelling(exploration.ensembles, None).retell(way).valid is False, lambda: True)
+
+
+def test_a_journal_that_cannot_be_written_is_not_blamed_on_the_core(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def full(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr("node.agent.journal.Journal.step", full)
+    assert explore("--bug", "half-quorum", "--results", tmp_path) == 255
+    assert "a promise is broken, but its run cannot be kept: No space left" in capsys.readouterr().err
 
 
 # ---- ends ------------------------------------------------------------------------------------------------------------
@@ -206,8 +236,7 @@ def test_an_exploration_out_of_memory_is_unknown_and_says_how_to_continue(
     assert explore("--servers", 2, "--memory", "1M", "--results", tmp_path) == 2
     said = capsys.readouterr().out.splitlines()
     assert said[0].startswith("Incomplete: it takes more than")
-    file = said[-1].removeprefix("continue: onethrone explore --resume ")
-    assert explore("--resume", file, "--results", tmp_path) == 0
+    assert explore(*shlex.split(said[-1].removeprefix("continue: onethrone explore "))) == 0
     assert capsys.readouterr().out.startswith("Complete within these bounds: 2 servers")
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
-import multiprocessing
 import os
 import shlex
 import signal
@@ -22,7 +21,7 @@ from harness.explore import queue, search, workers
 from harness.explore.ensemble import ExplorationBounds
 from harness.explore.retelling import Retelling
 from harness.explore.search import Exploration, Place
-from harness.explore.shard import NEVER_MS
+from harness.explore.shard import NEVER_MS, Shard
 from tests.harness import plain_exploration as plain
 from tests.harness.dask_cluster import DEADLINE_S, Cluster
 from tests.harness.test_explore import explore
@@ -36,6 +35,11 @@ def nobody(choices: list[int]) -> bool:
 
 def here(shards: int) -> Place:
     return functools.partial(workers.in_this_process, count=shards)
+
+
+def workers_of(pid: int) -> list[int]:
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return [int(child) for child in children if b"explore.workers" in Path(f"/proc/{child}/cmdline").read_bytes()]
 
 
 def figures(it: Exploration) -> tuple[int, ...]:
@@ -57,9 +61,33 @@ def alone() -> tuple[int, ...]:
     "place", [here(3), functools.partial(workers.in_processes, count=2)], ids=["here", "processes"]
 )
 def test_no_figure_depends_on_the_number_of_shards(place: Place, alone: tuple[int, ...]) -> None:
-    before = set(multiprocessing.active_children())
     assert explored(place) == alone
-    assert set(multiprocessing.active_children()) <= before
+    assert workers_of(os.getpid()) == []
+
+
+def test_a_worker_that_dies_in_the_middle_of_an_answer_is_lost_at_once() -> None:
+    shards = workers.in_processes(plain.of(BOUNDS), 1)
+    with contextlib.closing(shards):
+        shards.all(Shard.restore, ("parents", [(1, 10**7 * b"x")]))
+        [worker] = workers_of(os.getpid())
+        wait = shards._calls[0]("parent_of", 1)  # far more than a socket holds
+        [answers] = [cell.cell_contents for cell in wait.__closure__ or ()]
+        assert answers.peek(1), "the answer has begun"
+        os.kill(worker, signal.SIGKILL)
+        with pytest.raises(workers.ShardLost, match="a worker died"), workers._losses():
+            wait()
+
+
+def test_orders_count_as_explored_only_when_their_waits_for_a_leader_are_known(monkeypatch: pytest.MonkeyPatch) -> None:
+    def dies(shard: Shard, _: None) -> None:
+        raise ConnectionResetError
+
+    with contextlib.closing(Exploration(plain.of(BOUNDS))) as exploration:
+        monkeypatch.setattr(Shard, "ask", dies)
+        monkeypatch.setattr(dies, "__name__", "ask")
+        with pytest.raises(workers.ShardLost):
+            exploration.run(nobody, lambda: True)
+    assert (exploration.explored, exploration.every_order) == (-1, False)
 
 
 def test_a_search_that_is_stopped_and_continued_on_other_shards_ends_as_one_that_is_not(
@@ -122,42 +150,48 @@ def test_a_full_temporary_folder_is_named(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr("tempfile.TemporaryFile", lambda: Path("/dev/full").open("w+b", buffering=0))  # noqa: SIM115
     with (
         contextlib.closing(Exploration(plain.of(BOUNDS))) as exploration,
-        pytest.raises(workers.ShardLost, match="temporary folder: No space left"),
+        pytest.raises(workers.ShardLost, match=r"\(TMPDIR\): No space left"),
     ):
         exploration.run(nobody, lambda: True)
 
 
 # ---- the command -----------------------------------------------------------------------------------------------------
 
-PROGRAM = "import harness.cli.explore as e, harness.cli as c; e.LINE_EVERY_S = 0; c.main()"
+PROGRAM = "import harness.cli.explore as e, harness.cli as c; e.LINE_EVERY_S = e.GIVE_UP_S = 0; c.main()"
 
 
 @contextlib.contextmanager
 def under_way(results: Path) -> Iterator[tuple[subprocess.Popen[str], list[int]]]:
     """An exploration of some minutes in two processes, after its first rounds; and these two."""
     words = [sys.executable, "-c", PROGRAM, "explore", "--jobs", "2", "--results", str(results), "--json"]
-    process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, process_group=0)
+    process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     with process:
         try:
             assert process.stderr is not None
             assert all("waiting" in process.stderr.readline() for _ in range(5))
-            children = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
-            yield process, [int(pid) for pid in children if b"spawn_main" in Path(f"/proc/{pid}/cmdline").read_bytes()]
+            yield process, workers_of(process.pid)
         finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
+            process.kill()
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
 def test_a_signal_to_all_processes_loses_nothing(
     number: signal.Signals, alone: tuple[int, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with under_way(tmp_path) as (process, _):
-        os.killpg(process.pid, number)
+    with under_way(tmp_path) as (process, children):
+        for pid in (*children, process.pid):
+            os.kill(pid, number)
         said, _ = process.communicate(timeout=DEADLINE_S)
     result = json.loads(said)
     assert (process.returncode, result["stopped"], result["lost"]) == (2, "interrupted", False)
-    assert shlex.split(result["continue"])[2:] == ["--resume", result["resume"], "--jobs", "2"]
+    assert shlex.split(result["continue"])[2:] == [
+        "--resume",
+        result["resume"],
+        "--jobs",
+        "2",
+        "--results",
+        str(tmp_path),
+    ]
     with contextlib.closing(Exploration.load(Path(result["resume"]))) as saved:
         assert (saved.states, saved.waiting) == (result["states"], result["waiting"])
     limit = max(REORDERINGS, saved.reorderings)
@@ -173,6 +207,22 @@ def test_an_exploration_whose_worker_is_killed_is_unknown_and_saves_nothing(tmp_
     assert (process.returncode, result["valid"], result["stopped"]) == (2, "unknown", "a worker died")
     assert "Traceback" not in complaints
     assert list(tmp_path.rglob("*.exploration*")) == []
+
+
+def test_a_second_signal_gives_up_a_worker_that_is_frozen(tmp_path: Path) -> None:
+    with under_way(tmp_path) as (process, (one, _)):
+        assert process.stderr is not None
+        os.kill(one, signal.SIGSTOP)
+        try:
+            process.terminate()
+            assert any("saving" in line for line in process.stderr)
+            process.terminate()
+            _, complaints = process.communicate(timeout=DEADLINE_S)  # the frozen one has the same pipes
+        finally:
+            if process.returncode is None:
+                os.kill(one, signal.SIGKILL)
+    assert "interrupted" in complaints
+    assert "Traceback" not in complaints
 
 
 def test_workers_end_with_an_exploration_that_is_killed(tmp_path: Path) -> None:
