@@ -45,11 +45,13 @@ def planned() -> Iterator[tuple[str, str, int]]:
 def carry_out(bug: str, arm: str, number: int) -> SearchTrial:
     import networkx  # noqa: F401 - the first partition would import it, on the time of some trial
 
+    from harness.simulator import marks
     from harness.simulator.catalogue import find
     from harness.simulator.guided import search
     from harness.simulator.sweep import SweepSpec
 
     assert compiled.in_use(), "run `make compiled` first"
+    marks.known()  # it reads the sources, once
     first, usual = FIRST_SEED + number * SEEDS_A_TRIAL, search.runs
     search.runs = partial(usual, tactics=search.Tactics(**ABLATIONS.get(arm, {})))
     try:
