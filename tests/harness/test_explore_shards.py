@@ -26,7 +26,8 @@ from tests.harness import plain_exploration as plain
 from tests.harness.dask_cluster import DEADLINE_S, Cluster
 from tests.harness.test_explore import explore
 
-BOUNDS, REORDERINGS = plain.NO_FAULT, 2
+BOUNDS, REORDERINGS = plain.NO_FAULT, 3
+"""With fewer reorderings, hardly anything is asleep."""
 
 
 def nobody(choices: list[int]) -> bool:
@@ -93,11 +94,11 @@ def test_orders_count_as_explored_only_when_their_waits_for_a_leader_are_known(m
 def test_a_search_that_is_stopped_and_continued_on_other_shards_ends_as_one_that_is_not(
     alone: tuple[int, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(search, "ROUND", 7)
+    monkeypatch.setattr(search, "ROUND", 17)
     monkeypatch.setattr(queue, "IN_MEMORY", 11)  # most states are in the queues' files
     file, rounds, shards, stops = tmp_path / "saved", count(1), cycle((3, 1, 2)), 0
     parts = Exploration(plain.of(BOUNDS))
-    while not parts.run(nobody, lambda: next(rounds) % 45 != 0, REORDERINGS):
+    while not parts.run(nobody, lambda: next(rounds) % 70 != 0, REORDERINGS):
         with contextlib.closing(parts):
             parts.save(file)
         parts = Exploration.load(file, here(next(shards)))
