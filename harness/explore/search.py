@@ -242,7 +242,7 @@ class Exploration:
                 while piece := pickle.load(file):
                     exploration._restore(*piece)
                 exploration._count(exploration._shards.all(Shard.holding, None))
-            except BaseException:
+            except BaseException:  # Ctrl-C, too: nobody else ends its shards
                 exploration.close()
                 raise
             return exploration
