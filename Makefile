@@ -15,7 +15,8 @@
 #   make audit   known vulnerabilities of what requirements.lock installs; needs the internet
 
 SHELL := /bin/bash
-PYTHON ?= python3
+# The distribution's Python, if it is new enough.  It is an optimised build; one that pyenv made is 10 to 20 % slower.
+PYTHON ?= $(shell /usr/bin/python3 -c 'import sys; print(sys.executable if sys.version_info >= (3, 11) else "python3")' 2>/dev/null || echo python3)
 SEED ?= 7
 # Tests wait for hosts more than they compute.  With four processes on two cores they take 21 minutes instead of 33, but
 # some that hold servers to a time then fail.

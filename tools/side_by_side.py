@@ -1,8 +1,8 @@
 """How fast two checkouts simulate the same faults: `python tools/side_by_side.py BEFORE AFTER [SEEDS [ROUNDS]]`.
 
 Each checkout has one process, and the two take turns with every seed, since a machine's speed changes within minutes.
-Of each seed the fastest of its rounds counts.  The schedules are those that BEFORE draws: a newer version may draw more
-faults, and so simulate more.
+All rounds count: the fastest alone would leave out the collection of garbage.  The schedules are those that BEFORE
+draws: a newer version may draw more faults, and so simulate more.  A checkout with a `.venv` runs in that.
 
     git worktree add /tmp/before e326dce && make -C /tmp/before compiled
     make compiled && .venv/bin/python tools/side_by_side.py /tmp/before .
@@ -11,6 +11,7 @@ faults, and so simulate more.
 from __future__ import annotations
 
 import contextlib
+import os
 import subprocess
 import sys
 import tempfile
@@ -36,14 +37,15 @@ from nemesis.schedule import load
 
 gc.collect()
 gc.freeze()
-if hasattr(worker, "GARBAGE_MAX"):
-    gc.set_threshold(worker.GARBAGE_MAX, 20, 100)
+for module in (worker, compiled):  # as its own workers do
+    if hasattr(module, "GARBAGE_MAX"):
+        gc.set_threshold(module.GARBAGE_MAX, 20, 100)
+if draws:  # all at once: a seed that was just run is faster the second time
+    for seed in range(int(sys.argv[3])):
+        (folder / f"{seed}.json").write_bytes(msgspec.json.encode(simulate(seed).schedule))
 for line in sys.stdin:
     seed = int(line)
-    path = folder / f"{seed}.json"
-    if draws and not path.exists():
-        path.write_bytes(msgspec.json.encode(simulate(seed).schedule))
-    schedule = load(path)
+    schedule = load(folder / f"{seed}.json")
     began = time.process_time()
     run = simulate(seed, schedule=schedule)
     print(time.process_time() - began, run.seconds, run.steps, flush=True)
@@ -63,20 +65,25 @@ def simulated(process: subprocess.Popen[str], seed: int) -> tuple[float, ...]:
     return tuple(map(float, said))
 
 
+def python_of(root: str) -> str:
+    own = Path(root).resolve() / ".venv" / "bin" / "python"
+    return str(own) if own.exists() else sys.executable
+
+
 def main(before: str, after: str, seeds: int = 40, rounds: int = 5) -> None:
+    os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})  # two cores of a virtual machine may differ by a tenth
     totals = {root: [0.0, 0.0, 0.0] for root in (before, after)}
     with tempfile.TemporaryDirectory() as folder:
         processes = {
             root: subprocess.Popen(
-                [sys.executable, "-c", CHILD, folder, "draws" if root == before else "reads"],
+                [python_of(root), "-c", CHILD, folder, "draws" if root == before else "reads", str(seeds)],
                 cwd=Path(root).resolve(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
             )
             for root in totals
         }  # fmt: skip
-        for seed in range(seeds):
-            found = [[simulated(processes[root], seed) for root in totals] for _ in range(rounds)]
-            for root, measured in zip(totals, zip(*found, strict=True), strict=True):
-                totals[root] = [total + one for total, one in zip(totals[root], min(measured), strict=True)]
+        for seed in [*range(seeds)] * rounds:
+            for root, process in processes.items():
+                totals[root] = [total + one for total, one in zip(totals[root], simulated(process, seed), strict=True)]
         for process in processes.values():
             process.communicate(timeout=60)
     for root, (core_s, seconds, steps) in totals.items():

@@ -7,6 +7,8 @@
     controller.py  hands out runs, ends what hangs, keeps the disk from filling
     child.py       a process with deadlines
     work.py        what a child does: simulate seeds, judge a run, write the report
+    batch.py       simulated runs, random or guided, each written down when it is done
+    host_run.py    a run on hosts that has ended is judged, and made small
     outcome.py     what one run, or a batch of simulated ones, leaves to be counted
     coverage.py    what a history reached
     signature.py   when two failures are the same one

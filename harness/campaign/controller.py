@@ -35,14 +35,14 @@ from harness import HarnessError
 from harness.campaign import follow
 from harness.campaign import outcome as outcomes
 from harness.campaign.child import Child, end_orphans
-from harness.campaign.journal import Job
+from harness.campaign.host_run import run_folder
+from harness.campaign.journal import SEEDS, SPEC, Job, WorkSpec
 from harness.campaign.ledger import BALLAST_BYTES, MB, Books
 from harness.campaign.notifier import Notifier
 from harness.campaign.outcome import CountedOutcome
 from harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
 from harness.campaign.tally import DONE, Open, Tally, number
 from harness.campaign.watch import RunWatch, SeedsWatch
-from harness.campaign.work import SEEDS, SPEC, WorkSpec, run_folder
 from harness.results import exits
 from harness.runs import signals
 

@@ -44,6 +44,9 @@ from checker.history import NO_JSON
 from harness import UsageError
 from harness.results import files
 
+SPEC, SEEDS = "job.json", "seeds.jsonl"
+"""In a job's folder: its `WorkSpec`, and how far a batch has come."""
+
 FILE = "campaign.jsonl"
 REMEDY = "It was changed or damaged: put it back from a copy, or begin a new campaign; the runs that are there stay."
 
@@ -73,10 +76,25 @@ class Job(msgspec.Struct, omit_defaults=True):
     """Of failures; what it follows."""
     run: str = ""
     """The folder of the failing run that it follows, in the campaign's."""
+    guided: bool = False
+    """The batch is a guided search."""
 
     @property
     def is_run(self) -> bool:
         return self.kind in ("hosts", "simulate")
+
+
+class WorkSpec(msgspec.Struct):
+    """What a job's child has to know."""
+
+    job: Job
+    kept: dict[str, int] = {}
+    """Key of a signature -> number of its runs' folders that are already kept."""
+
+
+def spec_in(folder: Path) -> WorkSpec:
+    """Of the job with this folder."""
+    return msgspec.json.decode((folder / SPEC).read_bytes(), type=WorkSpec)
 
 
 class CampaignJournal:

@@ -18,14 +18,16 @@ import msgspec
 from harness import HarnessError, UsageError
 from harness.campaign import follow, journal
 from harness.campaign import outcome as outcomes
+from harness.campaign.host_run import run_folder
 from harness.campaign.journal import CampaignJournal, Job
 from harness.campaign.outcome import CountedOutcome
 from harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan
 from harness.campaign.rotation import Turn, deal, deck
 from harness.campaign.tally import Counted, Flown, Group, Open, Tally, add_up, number
-from harness.campaign.work import run_folder
 from harness.systems import registry
 
+FIRST_SEARCH_RUNS = 50
+"""Searches begin this short, and double with each round of the deck: a short campaign has to see every card, too."""
 CANARY_SEEDS = 3
 CANARY_HOSTS_TRIES, CANARY_SIMULATED = 3, 9
 """Runs in which it is looked for before the harness is called blind."""
@@ -122,6 +124,9 @@ class Books:
             job.seed = plan.seed + count
         else:
             job.seed, job.seeds = plan.seed + tally.seeds, plan.simulator.batch
+            if plan.simulator.search == "guided" and not canary:
+                rounds = tally.dealt.get(place, 0) // len(deck(plan, place))
+                job.guided, job.seeds = True, min(job.seeds, FIRST_SEARCH_RUNS << rounds)
         if canary:
             job.canary, job.bug = True, plan.canary.bug
             if kind == "simulate":
@@ -175,7 +180,8 @@ class Books:
         else:
             counts = ((found.valid, "valid"), (found.invalid, "invalid"), (found.unknown, "unknown"))
             words = [f"{count} {word}" for count, word in counts if count]
-            self._say(f"{job.id}  {number(job.seeds, 'seed')} from {job.seed}  {what}: {', '.join(words)}")
+            made = number(job.seeds, "guided run" if job.guided else "seed")
+            self._say(f"{job.id}  {made} from {job.seed}  {what}: {', '.join(words)}")
 
     def follow_up(self, group: Group) -> None:
         planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""

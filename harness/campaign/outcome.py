@@ -14,10 +14,13 @@ import msgspec
 from checker.history import NO_JSON
 from checker.promises.base import Valid
 from checker.reported_errors import ReportedError
+from checker.verdict import Verdict
+from harness.campaign import signature
 from harness.campaign.coverage import Coverage
 from harness.campaign.ranges import Amount, Measure, RunsOfJob
 from harness.campaign.signature import Signature
 from harness.results import files
+from harness.systems import registry
 
 FILE = "outcome.json"
 LISTED_MAX = 50
@@ -35,7 +38,16 @@ class Failure(msgspec.Struct, omit_defaults=True):
     also: list[str] = []
     """Other promises that it broke."""
     folder: str = ""
-    """The run's, in the campaign's folder; empty: it comes again from its seed."""
+    """The run's, in the campaign's folder; empty: it was not kept."""
+
+
+def failure_of(verdict: Verdict, hosts: list[str], bug: str, seed: int, system: str = registry.DEFAULT) -> Failure:
+    """Of a verdict with a violation."""
+    violation = signature.first(verdict)
+    assert violation is not None
+    also = sorted({v.promise for v in verdict.violations} - {violation.promise})
+    of = signature.of(violation, hosts, system, bug)
+    return Failure(of, violation.message, seed, round(violation.time / 1e9, 3), also)
 
 
 class Trouble(msgspec.Struct, omit_defaults=True):

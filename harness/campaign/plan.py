@@ -103,10 +103,11 @@ class InSimulator(msgspec.Struct, frozen=True):
 
     processes: Annotated[int, Meta(ge=0, le=1024)] = 1
     """Number of parallel processes; 0: nothing is simulated."""
-    batch: Annotated[int, Meta(ge=1, le=10_000)] = 50
-    """Seeds of one process, one after the other."""
+    search: Literal["guided", "random"] = "guided"
+    batch: Annotated[int, Meta(ge=1, le=10_000)] = 1000
+    """Runs of one process, one after the other.  A guided search needs hundreds to find a rare bug."""
     limit_s: Annotated[float, Meta(ge=20, le=DAY_S)] = 60.0
-    """Simulated seconds of a storm and its acts."""
+    """Simulated seconds of a drawn storm and its acts."""
 
 
 class Setting(msgspec.Struct, frozen=True):

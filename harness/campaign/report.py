@@ -19,7 +19,6 @@ from harness.campaign.coverage import Coverage, Lengths
 from harness.campaign.figures import Night
 from harness.campaign.plan import HOSTS, PLAN, SIMULATOR, WORLDS, CampaignPlan, simulated
 from harness.campaign.plan import load as load_plan
-from harness.campaign.seeds import knobs_of
 from harness.campaign.tally import Counted, Group
 from harness.campaign.verdict import CampaignVerdict, decide
 from harness.report.columns import visible
@@ -217,11 +216,12 @@ def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.CoverageStretch
     if stretch.mix not in plan.mixes or all(setting.name != stretch.setting for setting in plan.settings):
         return ""
     from harness.simulator.inputs import INPUTS, Inputs
+    from harness.simulator.knobs import draw_knobs
     from harness.simulator.run import drawn_for
 
     folder = campaign / "slowest" / str(stretch.seed)
     if not (folder / INPUTS).exists():
-        knobs = knobs_of(plan, stretch.mix, stretch.seed)
+        knobs = draw_knobs(stretch.seed, plan.mixes[stretch.mix])
         settings = simulated(plan, plan.setting(stretch.setting), stretch.servers)
         schedule, settings = drawn_for(stretch.seed, stretch.servers, settings, knobs)
         folder.mkdir(parents=True, exist_ok=True)

@@ -27,8 +27,9 @@ directory = "/var/lib/onethrone"
 
 [simulator]                   # at the same time, on this machine
 processes = 1                 # 0: no simulation
-batch = 50                    # seeds that a process runs
-limit_s = 60.0                # simulated seconds of a run
+search = "guided"             # or "random": seeds alone (docs/search.md)
+batch = 1000                  # runs that a process makes with one setting, size and mix
+limit_s = 60.0                # simulated seconds of a random seed's run
 
 [mixes]                       # the kinds of fault to draw (docs/faults.md)
 all = []                      # every kind that the hosts can do

@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from harness.campaign.child import Child
+from harness.campaign.host_run import run_folder
+from harness.campaign.journal import SEEDS
 from harness.campaign.plan import CampaignPlan
-from harness.campaign.work import SEEDS, run_folder
 
 _OVERLAP = 256
 _CHUNK = 1 << 20
@@ -67,20 +68,21 @@ class RunWatch:
 
 
 class SeedsWatch:
-    """A batch of seeds: its file of seeds grows."""
+    """A batch of seeds: its file of seeds grows, or is touched."""
 
     def __init__(self, folder: Path, plan: CampaignPlan, child: Child) -> None:
         self._path = folder / SEEDS
         self._seconds = plan.deadlines.seed_s
         self._child = child
-        self._size = -1
+        self._seen = (-1, -1)
         self.look()
 
     def look(self) -> None:
         try:
-            size = self._path.stat().st_size
+            found = self._path.stat()
+            seen = found.st_size, found.st_mtime_ns
         except OSError:
-            size = 0
-        if size != self._size:
-            self._size = size
+            seen = 0, 0
+        if seen != self._seen:
+            self._seen = seen
             self._child.allow(self._seconds, "one simulated run")

@@ -1,6 +1,7 @@
 """Whole ensembles of the very core that the agent runs, in a world with its own time, network and disks.
 
     knobs      how harsh the world of a seed is: each seed turns its own knobs, some of them to zero
+    agenda     what is still to happen, in the order of time
     world      time, servers as processes on hosts, their clocks, timers and disks
     network    connections as TCP has them: in order, stalled, cut in the middle, half open
     nemesis    the schedule's faults, carried out in the world: the second interpreter beside the injectors

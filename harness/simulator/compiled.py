@@ -26,6 +26,8 @@ from importlib.abc import MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 
+from harness.simulator import hints
+
 _ROOT = Path(__file__).parents[2]
 
 MODULES = (
@@ -44,8 +46,8 @@ MODULES = (
     ),
     "nemesis.conductor",
     "harness.runs.observer",
-    *(f"harness.simulator.{name}" for name in ("carriers", "clients", "clock", "ground", "nemesis", "network")),
-    *(f"harness.simulator.{name}" for name in ("recorder", "run", "world")),
+    *(f"harness.simulator.{name}" for name in ("agenda", "carriers", "clients", "clock", "ground", "nemesis")),
+    *(f"harness.simulator.{name}" for name in ("network", "recorder", "run", "world")),
     *(f"node.bugs.{file.stem}" for file in sorted(_ROOT.glob("node/bugs/[!_]*.py"))),
 )
 
@@ -84,6 +86,15 @@ def collect_seldom() -> None:
     gc.set_threshold(GARBAGE_MAX, 20, 100)
 
 
+def collect_young() -> None:
+    """Frees what a run has left while it is still in the processor's cache.  Ten runs later it took a fifth of a seed.
+
+    Python may never get to collect by itself then, so the older generations are collected here when they are due.
+    """
+    counts, thresholds = gc.get_count(), gc.get_threshold()
+    gc.collect(max((older for older in (1, 2) if counts[older] > thresholds[older]), default=0))
+
+
 class _Finder(MetaPathFinder):
     """Asked first for every module: a package may import its own as soon as it is imported."""
 
@@ -112,13 +123,13 @@ def _source(module: str) -> Path:
 
 def _stamp() -> str:
     made_of = hashlib.sha256(f"{sys.version} {sysconfig.get_platform()}".encode())
-    for source in (*map(_source, MODULES), Path(__file__), _SLOTS):
+    for source in (*map(_source, MODULES), Path(__file__), Path(hints.__file__), _SLOTS):
         made_of.update(source.read_bytes())
     return made_of.hexdigest()
 
 
 def _copied(to: Path) -> Path:
-    """The packages' sources, copied there, with one base for each class."""
+    """The packages' sources, copied there, with one base for each class, and with hints."""
     for package in sorted({name.partition(".")[0] for name in MODULES} | {"nemesis"}):
         shutil.copytree(_ROOT / package, to / package, ignore=shutil.ignore_patterns("__pycache__"))
     for module, (here, there) in ONE_BASE.items():
@@ -127,6 +138,9 @@ def _copied(to: Path) -> Path:
         if text.count(here) != 1:
             raise SystemExit(f"compiled: {module} does not say {here!r} once; change ONE_BASE with it")
         source.write_text(text.replace(here, there))
+    for module in MODULES:
+        source = to / _source(module).relative_to(_ROOT)
+        source.write_text(hints.with_hints(source.read_text()))
     return to
 
 

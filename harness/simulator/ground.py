@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from heapq import heappop, heappush
-from typing import Any, Final, NamedTuple
+from typing import Any
 
+from harness.simulator.agenda import Agenda, Call
 from harness.simulator.clock import SimulatedClock
 from harness.simulator.page_cache import PageCache
 from node.agent.journal import Journal
@@ -19,13 +19,6 @@ from node.config import Config
 from node.protocol.events import Durable, Effect, Event
 from node.protocol.messages import Message
 from node.protocol.server import Server
-
-SPAN_BITS: Final = 23
-"""Time is cut into spans of 2**23 ns, about 8 ms.  Only what happens in the present one is kept in order: one heap of
-all that is to come took an eighth of a seed's time."""
-
-Happening = tuple[int, int, Callable[..., None], tuple[Any, ...]]
-"""When, the number of things that were asked for until then, what, and with which arguments."""
 
 
 class LinkEnd:
@@ -88,7 +81,7 @@ class Pipe:
         self.end = end
         self.path = path
         self.back = back
-        self.queue: deque[Message | LinkEnd] = deque()
+        self.queue: list[Message | LinkEnd] = []
         self.last = 0
         """When the last message arrives."""
         self.stalled = False
@@ -103,7 +96,7 @@ class SimulatedLink:
 
     __slots__ = ("accepted_at", "conns", "dead", "opened", "pipes", "port", "procs", "silently", "up")
 
-    def __init__(self, port: str, dialler: SimulatedProcess, conn: int, paths: tuple[Path, Path]) -> None:
+    def __init__(self, port: str, dialler: SimulatedProcess, conn: int, there: Path, back: Path) -> None:
         self.port = port
         self.procs: list[SimulatedProcess | None] = [dialler, None]
         self.conns = [conn, 0]
@@ -114,13 +107,14 @@ class SimulatedLink:
         self.silently = False
         """... and an end that sends is told so."""
         self.accepted_at = 0
-        self.pipes = (Pipe(self, 0, *paths), Pipe(self, 1, *reversed(paths)))
+        self.pipes = (Pipe(self, 0, there, back), Pipe(self, 1, back, there))
 
 
-class ClientRead(NamedTuple):
+class ClientRead:
     """A client asks the server for what it has; `answer(process)` is called when the server gets to it."""
 
-    answer: Callable[[SimulatedProcess], None]
+    def __init__(self, answer: Callable[[SimulatedProcess], None]) -> None:
+        self.answer = answer
 
 
 class SimulatedHost:
@@ -216,15 +210,7 @@ class Ground:
 
     def __init__(self, hosts: dict[str, SimulatedHost], pace: float) -> None:
         self.now = 0
-        self.asked = 0
-        """How many things were asked for."""
-        self.span = 0
-        self.soon: list[Happening] = []
-        """What happens in this span; a heap."""
-        self.later: dict[int, list[Happening]] = {}
-        """By span."""
-        self.spans: list[int] = []
-        """Those of `later`; a heap."""
+        self.agenda = Agenda()
         self.marks: dict[str, int] = {}
         """Coverage marks that were reached, and how often."""
         self.hosts = hosts
@@ -233,24 +219,7 @@ class Ground:
 
     def at(self, when: int, do: Callable[..., None], *arguments: Any) -> None:
         """`do` is called with these arguments at this time."""
-        self.asked += 1
-        happening = (when, self.asked, do, arguments)
-        span = when >> SPAN_BITS
-        if span <= self.span:
-            heappush(self.soon, happening)
-        elif span in self.later:
-            self.later[span].append(happening)
-        else:
-            self.later[span] = [happening]
-            heappush(self.spans, span)
-
-    def happens_by(self, until: int) -> bool:
-        """Whether anything happens up to this time; `soon` begins with it."""
-        if not self.soon and self.spans:
-            self.span = heappop(self.spans)
-            self.soon = self.later.pop(self.span)
-            self.soon.sort()
-        return bool(self.soon) and self.soon[0][0] <= until
+        self.agenda.add(Call(when, do, arguments))
 
     def reached(self, mark: str) -> None:
         """A rare branch of the core, or one of the world's cruelties, happened (`harness.simulator.marks`)."""

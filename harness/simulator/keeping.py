@@ -18,7 +18,7 @@ def write(run: SimulatedRun, folder: Path) -> None:
     """Writes all but the servers' journals and logs, which the world wrote as it went.  OSError: no room."""
     (folder / "plan.toml").write_text(plan_of(run).to_toml(), encoding="utf-8")
     run.schedule.save(folder / "schedule.json")
-    (folder / "history.jsonl").write_bytes(run.history.encoded())
+    (folder / "history.jsonl").write_bytes(run.history())
     verdict_file.write(run.verdict, folder / "results.json")
     inputs = Inputs(run.seed, run.servers, run.bug, run.settings, run.knobs)
     (folder / INPUTS).write_bytes(msgspec.json.format(msgspec.json.encode(inputs), indent=1) + b"\n")

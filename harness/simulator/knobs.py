@@ -95,8 +95,8 @@ def paced(knobs: Knobs, tick_ms: int) -> Knobs:
     )
 
 
-def draw_knobs(seed: int) -> Knobs:
-    """The knobs of a seed."""
+def draw_knobs(seed: int, kinds: tuple[str, ...] = ()) -> Knobs:
+    """The knobs of a seed, with these kinds of fault if any are given."""
     rng = random.Random(f"knobs {seed}")
 
     def sometimes(chance: float, low: float, high: float) -> float:
@@ -120,7 +120,7 @@ def draw_knobs(seed: int) -> Knobs:
         client_rate=rng.choice((1.0, 2.0, 4.0, 8.0)),
         workers=rng.choice((1, 3, 5)),
     )
-    knobs = msgspec.structs.replace(knobs, kinds=_swarm(rng))
+    knobs = msgspec.structs.replace(knobs, kinds=kinds or _swarm(rng))
     shape = random.Random(f"shape {seed}")
     return msgspec.structs.replace(
         knobs,

@@ -10,10 +10,11 @@ the only one.
 
 from __future__ import annotations
 
-import json
 import random
 from collections.abc import Callable, Mapping
 from typing import Any
+
+import msgspec
 
 from harness import UsageError
 from harness.runs.drawing import check_events
@@ -120,7 +121,7 @@ class SimulatedNemesis:
         """A server reports something, as its own line would say it."""
         if not self._armed:
             return
-        line = json.dumps({"f": f, "value": value}, separators=(",", ":"))
+        line = msgspec.json.encode({"f": f, "value": value}).decode()
         for fault_id, armed in list(self._armed.items()):
             if armed.reports(host, line):
                 del self._armed[fault_id]

@@ -23,6 +23,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from harness.simulator.agenda import Happening
 from harness.simulator.clock import MS, SECOND
 from harness.simulator.ground import FIN, RESET, Ground, LinkEnd, Path, Pipe, SimulatedLink, SimulatedProcess
 from harness.simulator.knobs import Knobs
@@ -82,7 +83,7 @@ class Network:
         if arrives <= pipe.last:
             arrives = pipe.last + 1
         pipe.last = arrives
-        world.at(arrives, self.deliver, pipe)
+        world.agenda.add(_Arrival(arrives, self, pipe))
 
     def delay(self, path: Path) -> int:
         """For a packet by itself (a SYN, a reset)."""
@@ -138,7 +139,7 @@ class Network:
             pipe.unacked += 1
         elif pipe.since:
             pipe.unacked = pipe.since = 0
-        self.hand_over(pipe, pipe.queue.popleft())
+        self.hand_over(pipe, pipe.queue.pop(0))
 
     def hand_over(self, pipe: Pipe, message: Message | LinkEnd) -> None:
         link, end = pipe.link, 1 - pipe.end
@@ -195,7 +196,7 @@ class Network:
             pipe.unacked += 1
         else:
             pipe.since = pipe.unacked = 0
-        self.hand_over(pipe, pipe.queue.popleft())
+        self.hand_over(pipe, pipe.queue.pop(0))
         for message in list(pipe.queue):
             self.schedule(pipe, message)
 
@@ -249,7 +250,7 @@ class Network:
     def dial(self, process: SimulatedProcess, dial: Dial) -> None:
         target = self.world.at_address[dial.address[0]]
         here = process.host.name
-        link = SimulatedLink(dial.port, process, dial.conn, (self.paths[here, target], self.paths[target, here]))
+        link = SimulatedLink(dial.port, process, dial.conn, self.paths[here, target], self.paths[target, here])
         process.conns[dial.conn] = link.pipes[0]
         process.links[link] = 0
         self.syn(link, target, self.world.now + dial.timeout_ms * MS)
@@ -321,7 +322,7 @@ class Network:
         link.silently = silently
         for pipe in link.pipes:
             if pipe.path.holds and pipe.queue:
-                pipe.path.held.append((self.arrive_late, (pipe, list(pipe.queue)[:WINDOW])))
+                pipe.path.held.append((self.arrive_late, (pipe, pipe.queue[:WINDOW])))
             pipe.queue.clear()
         self._links.pop(link, None)
 
@@ -385,6 +386,18 @@ class Network:
         self.kill(link, silently=True)
         for end in ends:
             self.world.at(self.world.now + self.delay(link.pipes[end].back), self.lose, link, end, "reset by the peer")
+
+
+class _Arrival(Happening):
+    __slots__ = ("network", "pipe")
+
+    def __init__(self, when: int, network: Network, pipe: Pipe) -> None:
+        super().__init__(when)
+        self.network = network
+        self.pipe = pipe
+
+    def happen(self) -> None:
+        self.network.deliver(self.pipe)
 
 
 def _shape(tail: str, rng: random.Random) -> list[int]:

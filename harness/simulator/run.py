@@ -21,6 +21,7 @@ from checker.verdict import Verdict, conclude
 from harness.results import run_op
 from harness.runs import drawing
 from harness.runs.observer import Observer
+from harness.simulator import compiled
 from harness.simulator.clients import SimulatedClients
 from harness.simulator.clock import SECOND
 from harness.simulator.knobs import Branch, Knobs, draw_knobs, paced
@@ -109,13 +110,14 @@ def simulate(
         schedule=schedule,
         verdict=judge(record.ops, keep),
         ops=record.ops,
-        history=record,
         reached=world.marks,
         failures=world.failures,
         seconds=world.now / SECOND,
         messages=world.network.messages,
         steps=world.steps,
     )
+    del run, world, record
+    compiled.collect_young()
     if keep is not None:
         from harness.simulator.keeping import write  # and with it the report: 0.1 s that most runs can do without
 
@@ -238,7 +240,7 @@ class _SimulatedRun:
 
     def branch(self, branches: Sequence[Branch], fork: Fork | None) -> None:
         """Asked for before anything else, so each is the first thing of its instant."""
-        assert not self.world.asked
+        assert not self.world.agenda.added
         for branch in branches:
             self.world.at(branch.at, self.reseed, branch.seed)
         if fork is not None:

@@ -6,11 +6,10 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from checker.history import Op
+from checker.history import Op, encode
 from checker.promises.base import Valid
 from checker.verdict import Verdict
 from harness.simulator.knobs import Knobs
-from harness.simulator.recorder import MemoryRecorder
 from harness.systems.zookeeper.settings import ZooKeeperSettings
 from nemesis.schedule import Schedule
 
@@ -55,7 +54,6 @@ class SimulatedRun:
     settings: SimulatorSettings
     """As they were: with the seed's own observers."""
     ops: list[Op] = field(repr=False)
-    history: MemoryRecorder = field(repr=False)
     reached: dict[str, int]
     """Coverage marks that were reached, and how often."""
     failures: list[str]
@@ -66,6 +64,10 @@ class SimulatedRun:
     """Delivered between servers."""
     steps: int
     """Of all cores."""
+
+    def history(self) -> bytes:
+        """The history file."""
+        return b"".join(map(encode, self.ops))
 
     @property
     def valid(self) -> Valid:

@@ -19,10 +19,10 @@ from __future__ import annotations
 import random
 import traceback
 from collections.abc import Callable
-from heapq import heappop
 from pathlib import Path
 from typing import Any
 
+from harness.simulator.agenda import Happening
 from harness.simulator.clock import MS, SECOND, SimulatedClock
 from harness.simulator.ground import ClientRead, Ground, SimulatedHost, SimulatedProcess
 from harness.simulator.knobs import Knobs, pace
@@ -113,16 +113,16 @@ class World(Ground):
 
     def run(self, until: int) -> None:
         """Let happen what happens up to this time."""
-        while self.happens_by(until):
-            self.now, _, do, arguments = heappop(self.soon)
-            do(*arguments)
+        while (happening := self.agenda.take(until)) is not None:
+            self.now = happening.when
+            happening.happen()
         self.now = until
 
     def run_while(self, condition: Callable[[], bool], until: int) -> None:
         """... but no longer than the condition holds."""
-        while condition() and self.happens_by(until):
-            self.now, _, do, arguments = heappop(self.soon)
-            do(*arguments)
+        while condition() and (happening := self.agenda.take(until)) is not None:
+            self.now = happening.when
+            happening.happen()
 
     # ---- the lives of a server -------------------------------------------------------------------------------------
 
@@ -378,7 +378,7 @@ class World(Ground):
         planned = process.wakes.get(name)
         if planned is None or planned > when:
             process.wakes[name] = when
-            self.at(when, self.woken, process, name, when)
+            self.agenda.add(_Waking(when, self, process, name))
 
     def woken(self, process: SimulatedProcess, name: str, when: int) -> None:
         if not process.alive or process.wakes.get(name) != when:
@@ -423,3 +423,16 @@ class World(Ground):
                 host.journal.close()
                 host.log.close()
                 host.journal = host.log = None
+
+
+class _Waking(Happening):
+    __slots__ = ("name", "process", "world")
+
+    def __init__(self, when: int, world: World, process: SimulatedProcess, name: str) -> None:
+        super().__init__(when)
+        self.world = world
+        self.process = process
+        self.name = name
+
+    def happen(self) -> None:
+        self.world.woken(self.process, self.name, self.when)

@@ -65,7 +65,7 @@ def encode_ping_sessions(sessions: Mapping[int, int]) -> bytes:
     """Data of a PING reply: each session with its timeout in ms.  May be empty, never null (protocol section 5.8)."""
     if not sessions:
         return b""  # nearly always
-    return b"".join(struct.pack(">qi", session, timeout_ms) for session, timeout_ms in sessions.items())
+    return b"".join([struct.pack(">qi", session, timeout_ms) for session, timeout_ms in sessions.items()])
 
 
 def decode_ping_sessions(data: Optional[bytes]) -> Dict[int, int]:

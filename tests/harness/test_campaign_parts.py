@@ -19,7 +19,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness import UsageError
-from harness.campaign import coverage, figures, follow, journal, signature, watch, work
+from harness.campaign import coverage, figures, follow, host_run, journal, signature, watch
 from harness.campaign import outcome as outcomes
 from harness.campaign.child import Child
 from harness.campaign.controller import Controller
@@ -287,8 +287,8 @@ def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> 
         (tmp_path / name).write_text(name)
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "journal.jsonl").write_text("much")
-    work.thin(tmp_path)
-    assert sorted(path.name for path in tmp_path.iterdir()) == sorted(work.THINNED)
+    host_run.thin(tmp_path)
+    assert sorted(path.name for path in tmp_path.iterdir()) == sorted(host_run.THINNED)
     assert gzip.decompress((tmp_path / "history.jsonl.gz").read_bytes()) == history
 
 
@@ -417,7 +417,7 @@ def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_i
 
 
 def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_setting(tmp_path: Path) -> None:
-    from harness.campaign import figures, plan, report, work
+    from harness.campaign import batch, figures, plan, report
     from harness.campaign.journal import Job
     from harness.campaign.tally import Tally
     from harness.simulator.run import simulate
@@ -425,7 +425,7 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_set
 
     kills = plan.CampaignPlan(name="night", mixes={"kills": ("kill",)})
     job = Job("s00001", "simulate", plan.SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
-    found = work._seed(kills, job, 68, tmp_path, tmp_path, {})
+    found = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
     total = figures.Night(Tally(), figures.Sum(), [], [])
     total.sum.coverage[plan.SIMULATOR].add(found.coverage)
     row = report.build(tmp_path, kills, total)["slowest"][0]
@@ -434,5 +434,4 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_set
     again = given(folder)
     assert again.seed == 68
     run = simulate(68, servers=again.servers, schedule=again.schedule, settings=again.settings, knobs=again.knobs)
-    ops = [op for op in run.ops if op.process.__class__ is not int]
-    assert work._counted(ops, job, 68) == found.coverage
+    assert batch.covered(run.ops, job, 68) == found.coverage

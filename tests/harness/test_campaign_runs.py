@@ -202,7 +202,7 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
 
 def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path) -> None:
     deadlines = "[deadlines]\nseed_s = 10.0\nend_s = 0.5\n"
-    (tmp_path / "night.toml").write_text(QUICK.replace("batch = 6", "batch = 2000") + deadlines)
+    (tmp_path / "night.toml").write_text(QUICK.replace("batch = 6", 'batch = 2000\nsearch = "random"') + deadlines)
     results = tmp_path / "results"
     process = begin(tmp_path / "night.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
     try:

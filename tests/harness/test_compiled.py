@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import hashlib
 import os
 import pkgutil
@@ -14,7 +15,7 @@ from typing import NamedTuple
 
 import pytest
 
-from harness.simulator import compiled
+from harness.simulator import compiled, hints
 from harness.simulator.worker import make_processes
 from node import bugs, protocol
 
@@ -34,7 +35,7 @@ def outcome(seed: int, bug: str) -> tuple[bool, Outcome]:
     from harness.simulator.run import simulate
 
     run = simulate(seed, bug=bug)
-    digest = hashlib.sha256(run.history.encoded()).hexdigest()
+    digest = hashlib.sha256(run.history()).hexdigest()
     return compiled.in_use(), Outcome(digest, run.verdict.to_json(), run.steps, run.reached)
 
 
@@ -114,3 +115,12 @@ finally:
     )
     assert (built.stderr, sources.stderr) == (b".so\n", b".py\n")
     assert (built.returncode, built.stdout) == (1, sources.stdout)
+
+
+@pytest.mark.parametrize("module", compiled.MODULES)
+def test_hints_move_no_line_and_drop_no_statement(module: str) -> None:
+    def functions(text: str) -> list[tuple[int, str]]:
+        return [(one.lineno, ast.dump(one)) for one in ast.walk(ast.parse(text)) if isinstance(one, ast.FunctionDef)]
+
+    text = compiled._source(module).read_text()
+    assert functions(hints.with_hints(text)) == functions(text)

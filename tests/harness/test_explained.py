@@ -36,7 +36,7 @@ RECIPE = RunRecipe(3, 3, killed_leader(), "forgets-epoch", knobs=Knobs())
 
 
 def history(run: SimulatedRun) -> bytes:
-    return run.history.encoded()
+    return run.history()
 
 
 # ---- branches --------------------------------------------------------------------------------------------------------

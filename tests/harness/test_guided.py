@@ -60,7 +60,7 @@ def said_before(run: SimulatedRun, time: int) -> list[tuple[object, ...]]:
 
 def test_watching_changes_nothing_of_a_run() -> None:
     trace = Trace()
-    assert THREE.run(watch=trace.watch).history.encoded() == THREE.run().history.encoded()
+    assert THREE.run(watch=trace.watch).history() == THREE.run().history()
     assert len(trace.reached) > 20
 
 

@@ -13,7 +13,6 @@ import pytest
 
 from checker.verdict import check
 from harness.campaign.plan import CampaignPlan, InSimulator, simulated
-from harness.campaign.seeds import knobs_of
 from harness.results import version
 from harness.simulator.inputs import Inputs
 from harness.simulator.knobs import Knobs, draw_knobs, pace, paced
@@ -61,14 +60,14 @@ def test_one_seed_gives_one_folder_byte_for_byte_in_processes_with_different_has
 
 
 def test_a_second_run_in_one_process_gives_the_same_and_another_seed_does_not() -> None:
-    first, again, other = (simulate(seed, settings=SHORT).history.encoded() for seed in (3, 3, 4))
+    first, again, other = (simulate(seed, settings=SHORT).history() for seed in (3, 3, 4))
     assert first == again
     assert first != other
 
 
 def test_keeping_a_run_changes_nothing_of_it(tmp_path: Path) -> None:
     kept = simulate(3, settings=SHORT, keep=tmp_path)
-    assert (tmp_path / "history.jsonl").read_bytes() == simulate(3, settings=SHORT).history.encoded()
+    assert (tmp_path / "history.jsonl").read_bytes() == simulate(3, settings=SHORT).history()
     assert kept.valid is True
 
 
@@ -111,7 +110,7 @@ def test_the_folder_says_what_the_run_is_a_function_of(kept: tuple[SimulatedRun,
     again = simulate(
         inputs.seed, servers=inputs.servers, schedule=run.schedule, bug=inputs.bug, settings=inputs.settings
     )
-    assert again.history.encoded() == (folder / "history.jsonl").read_bytes()
+    assert again.history() == (folder / "history.jsonl").read_bytes()
 
 
 # ---- knobs -----------------------------------------------------------------------------------------------------------
@@ -263,4 +262,4 @@ def test_a_connection_whose_waiting_messages_were_all_delivered_goes_on(seed: in
     """Its next try came when nothing was left to be sent again, and ended the run."""
     plan = CampaignPlan(simulator=InSimulator(limit_s=31))
     settings = simulated(plan, plan.settings[0], 3)
-    assert simulate(seed, servers=3, settings=settings, knobs=knobs_of(plan, "network", seed)).broken == []
+    assert simulate(seed, servers=3, settings=settings, knobs=draw_knobs(seed, plan.mixes["network"])).broken == []

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness.campaign import report, work
+from harness.campaign import host_run, journal, report
 from harness.results import version
 from tests.checker.story import SETTINGS, good
 from tests.harness.nights import night
@@ -31,8 +31,8 @@ def test_the_reports_of_a_run_and_of_its_night_name_both_versions(
     run = folder / job.id / "20261127T180000Z"
     run.mkdir(parents=True)
     story.write(run / "history.jsonl")
-    (folder / work.SPEC).write_bytes(msgspec.json.encode(work.WorkSpec(job)))
-    work._judge(campaign, folder, "whole", "")
+    (folder / journal.SPEC).write_bytes(msgspec.json.encode(journal.WorkSpec(job)))
+    host_run.judge(campaign, folder, "whole", "")
     report.write(campaign)
     command(capsys, "report", run)
     for shown in (facts(run), facts(campaign)):

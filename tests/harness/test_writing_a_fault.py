@@ -68,7 +68,7 @@ def test_a_whole_run_with_it_keeps_its_promises_and_its_report_names_it(kind: st
     run = simulate(7, servers=3, schedule=schedule)
     assert not run.broken
     faults = Faults()
-    for op in run.history.ops:
+    for op in run.ops:
         if op.process == "nemesis":
             faults.feed(op)
     [row] = faults.faults.values()

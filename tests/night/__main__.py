@@ -32,7 +32,7 @@ from xml.etree import ElementTree as ET
 
 from harness.campaign import journal
 from harness.campaign import outcome as outcomes
-from harness.campaign.work import run_folder
+from harness.campaign.host_run import run_folder
 from harness.hosts import consent
 from harness.runs import signals
 from tests.night.lab_place import ONETHRONE, LabPlace, in_namespaces, words_of, write_config

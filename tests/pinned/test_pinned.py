@@ -127,7 +127,7 @@ def _simulated_runs() -> Iterator[tuple[str, SimulatedRun]]:
 
 def of_history(run: SimulatedRun) -> Digests:
     """The lines of each writer; each line holds its place in the history, so together they are the whole."""
-    encoded = run.history.encoded()
+    encoded = run.history()
     assert encoded.endswith(b"\n")
     parts: dict[str, list[bytes]] = {}
     for op, line in zip(run.ops, encoded[:-1].split(b"\n"), strict=True):

@@ -78,10 +78,10 @@ def departures(recipe: RunRecipe, ops: Sequence[Op], trace: Trace) -> Iterator[t
             yield feature, Departure(course, instant, faults)
 
 
-def fresh(base: RunRecipe, rng: random.Random) -> RunRecipe:
+def fresh(base: RunRecipe, rng: random.Random, kinds: tuple[str, ...] = ()) -> RunRecipe:
     """A run in a new world, of the ensemble that `base` has."""
     seed = rng.randrange(SEED_MAX)
-    knobs = draw_knobs(seed)
+    knobs = draw_knobs(seed, kinds)
     faults: list[Fault] = []
     at_s = round(rng.random(), 3)
     _add(faults, at_s, None, knobs, rng)

@@ -27,6 +27,7 @@ from harness.simulator.branching import RunRecipe
 from harness.simulator.guided import mutation
 from harness.simulator.guided.corpus import Corpus
 from harness.simulator.guided.trace import Trace
+from harness.simulator.knobs import draw_knobs
 from harness.simulator.run import run_value
 from harness.simulator.simulated_run import SimulatedRun
 from nemesis.schedule import SEED_MAX
@@ -51,15 +52,21 @@ class Tactics(NamedTuple):
 USUAL = Tactics()
 
 
-def runs(base: RunRecipe, tactics: Tactics = USUAL) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
-    """The runs of the search of `base.seed`, with the servers, bug and settings of `base`."""
+def runs(
+    base: RunRecipe, tactics: Tactics = USUAL, kinds: tuple[str, ...] = ()
+) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
+    """The runs of the search of `base.seed`, with the servers, bug and settings of `base`.
+
+    Their faults are of these `kinds`; without any, each world has its own.
+    """
     rng = random.Random(f"guided {base.seed}")
     corpus = Corpus(rng, tactics.rarity)
     act_s = drawing.act_s(run_value(base.seed, base.servers, base.bug, base.settings))
     reached: set[str] = set()
     for number in range(RUNS):
         if number < DRAWN_FIRST or number % DRAWN_EVERY == 0:
-            recipe = base._replace(seed=rng.randrange(SEED_MAX))
+            seed = rng.randrange(SEED_MAX)
+            recipe = base._replace(seed=seed, knobs=draw_knobs(seed, kinds))
             run = recipe.run()
             reached.update(run.reached)
             yield recipe, run
@@ -68,7 +75,7 @@ def runs(base: RunRecipe, tactics: Tactics = USUAL) -> Iterator[tuple[RunRecipe,
             departure = corpus.aim(marks.never(reached)) if rng.random() < tactics.aims else corpus.choose()
             recipe = mutation.leaving(departure, rng.random() < tactics.reseeds, rng)
         else:
-            recipe = mutation.fresh(base, rng)
+            recipe = mutation.fresh(base, rng, kinds)
         trace = Trace()
         run = recipe.run(watch=trace.watch)
         corpus.add(mutation.departures(recipe, run.ops, trace))

@@ -1,0 +1,20 @@
+"""The agenda of a simulated world gives things in the order of time, and those of one instant as they were added."""
+
+from __future__ import annotations
+
+import random
+
+from harness.simulator.agenda import Agenda, Happening
+
+
+def test_it_gives_what_a_stable_sort_gives_and_nothing_early() -> None:
+    rng, agenda, now = random.Random(1), Agenda(), 0
+    waiting: list[Happening] = []
+    for _ in range(300):
+        for _ in range(rng.randrange(12)):
+            waiting.append(Happening(now + rng.choice((0, 1, 2, 5, 100))))
+            agenda.add(waiting[-1])
+        now += rng.randrange(4)
+        due = sorted((one for one in waiting if one.when <= now), key=lambda one: one.when)
+        waiting = [one for one in waiting if one.when > now]
+        assert [agenda.take(now) for _ in range(len(due) + 1)] == [*due, None]
