@@ -56,6 +56,8 @@ PROMISES: tuple[Callable[[Availability], Promise], ...] = (
 TOGETHER = 50_000
 """Number of ops of servers, nemesis and controller after which those that are old enough go to the promises."""
 
+IN_CACHE = 250
+"""Number of these that are fetched, judged and freed in one go, so that each comes from memory only once."""
 
 AFTER_END = 'an op after "end", which is the last op of a run; take it out, or put "end" last'
 
@@ -107,7 +109,8 @@ class Routing:
         """Hands over the ops that are old enough to be in their order, however few they are."""
         self._sort()
         self._sorted = 0
-        self._hand_over(self.order.pop_ready())
+        while ops := self.order.pop_ready(IN_CACHE):
+            self._hand_over(ops)
 
     def drain(self) -> None:
         """Hands over all that is left; the history is at its end."""

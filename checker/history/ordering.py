@@ -84,18 +84,22 @@ class Ordered:
             self._held.append(op)
         else:
             if key < self._now - self.window_ns:
-                self._give_old()  # so that it does not matter how often `pop_ready` is called
+                self._give(self._old())  # so that it does not matter how often `pop_ready` is called
             if key < self._given:
                 self._note_late(op)
             place = bisect.bisect_right(keys, key, self._first)
             keys.insert(place, key)
             self._held.insert(place, op)
         if len(keys) - self._first > self.ops_max:
-            self._give_old()
+            self._give(self._old())
 
-    def pop_ready(self) -> list[Op]:
-        """The ops that are old enough for nothing to come before them any more."""
-        self._give_old()
+    def pop_ready(self, most: int | None = None) -> list[Op]:
+        """The ops that are old enough for nothing to come before them any more.
+
+        With `most`, it takes no more than that out of the window.  Call it until it returns none.
+        """
+        old = self._old()
+        self._give(old if most is None else min(old, self._first + most))
         ready, self._ready = self._ready, []
         return ready
 
@@ -103,9 +107,10 @@ class Ordered:
         self._give(len(self._keys))
         return self.pop_ready()
 
-    def _give_old(self) -> None:
+    def _old(self) -> int:
+        """The place before which all ops are old enough."""
         old = bisect.bisect_left(self._keys, self._now - self.window_ns, self._first)
-        self._give(max(old, len(self._keys) - self.ops_max))
+        return max(old, len(self._keys) - self.ops_max)
 
     def _give(self, end: int) -> None:
         """Gives out the ops before this place."""

@@ -179,7 +179,7 @@ class Retention(msgspec.Struct, frozen=True):
     passing: Annotated[int, Meta(ge=0, le=100_000)] = 40
     """Passing runs on hosts, spread over the campaign; compressed, without logs and journals."""
     failing_seeds: Annotated[int, Meta(ge=1, le=1000)] = 5
-    """Folders of simulated runs for each failure; any other comes again from its seed, byte for byte."""
+    """Folders of simulated runs for each failure; a random seed that is not kept can be repeated."""
 
 
 FIRST_FAILURE: Final = "first-failure"

@@ -73,8 +73,10 @@ def test_a_history_of_ten_million_ops_is_checked_in_little_memory_and_little_mor
 
 STATES = 3_000_000
 
-RATIO_OF_GROUPS_MAX = 400_000 / 150_000
-"""150,000 ops a second are asked for.  The machine that decodes 1,300,000 ops of clients decodes 400,000 of these."""
+STATES_PER_S = 150_000
+
+RATIO_OF_GROUPS_MAX = 400_000 / STATES_PER_S
+"""For a slower machine.  The one that decodes 1,300,000 ops of clients a second decodes 400,000 of these."""
 
 COMMAND = """
 import re, sys, time
@@ -111,4 +113,4 @@ def test_three_million_states_of_many_groups_are_checked_in_little_memory_and_ti
         f"not compiled {by_sources:,.0f} ops/s, {mb_of_sources:.0f} MB; {counts.most_common(8)}"
     )
     assert max(mb, mb_of_sources) <= MEMORY_MB_MAX
-    assert decoding / checking <= RATIO_OF_GROUPS_MAX
+    assert checking >= STATES_PER_S or decoding / checking <= RATIO_OF_GROUPS_MAX
