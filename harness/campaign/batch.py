@@ -16,6 +16,7 @@ the search's next run.  The rules:
 
 from __future__ import annotations
 
+import contextlib
 import io
 import os
 import pickle
@@ -67,7 +68,8 @@ def simulate(campaign: Path, folder: Path) -> None:
     with (folder / SEEDS).open("ab", buffering=0) as file:
         for seed in range(job.seed + done, job.seed + job.seeds):
             if len(begun) >= TRIES:
-                one = CountedOutcome(unknown=1, harness=[Trouble(f"its process died or hung, {TRIES} times", seed)])
+                trouble = _trouble(f"its process died or hung, {TRIES} times", job, begun[-1])
+                one = CountedOutcome(unknown=1, harness=[trouble])
             else:
                 if begun:
                     batch.catch_up(begun[-1])
@@ -79,6 +81,25 @@ def simulate(campaign: Path, folder: Path) -> None:
     total.bytes = outcomes.size_of(folder)
     outcomes.save(total, folder)
     (folder / SEEDS).unlink()
+
+
+def given_up(folder: Path, job: Job, trouble: Trouble) -> CountedOutcome:
+    """What a batch that cannot go on has found.  Its other runs are unknown."""
+    try:
+        total, _, _ = _so_far(folder / SEEDS)
+    except (OSError, msgspec.DecodeError):
+        total = CountedOutcome()
+    total.unknown += job.seeds - total.runs
+    total.harness.append(trouble)
+    with contextlib.suppress(OSError):  # it is counted all the same
+        outcomes.save(total, folder)
+    return total
+
+
+def _trouble(why: str, job: Job, line: Line) -> Trouble:
+    if not job.guided:
+        return Trouble(why, line.seed)
+    return Trouble(f"in run {line.before + 1} of this seed's search: {why}", line.seed - line.before)
 
 
 def _append(file: io.FileIO, line: Line) -> None:
@@ -130,7 +151,7 @@ class _Batch:
 
     def next(self, seed: int) -> CountedOutcome:
         """Raises OSError: there is no room, so the batch ends here, and goes on when there is some."""
-        found = CountedOutcome()
+        found, line = CountedOutcome(), Line(seed, before=self.made)
         try:
             self._count(*self._run(seed), found)
         except OSError:
@@ -139,7 +160,7 @@ class _Batch:
             traceback.print_exc()
             if not found.invalid:
                 found = CountedOutcome(unknown=1)
-            found.harness.append(Trouble(f"the simulator failed: {unexpected(error)}", seed))
+            found.harness.append(_trouble(f"the simulator failed: {unexpected(error)}", self._job, line))
         if not found.valid:
             self._runs, self.made = iter(()), 0
         return found

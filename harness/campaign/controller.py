@@ -34,6 +34,7 @@ import msgspec
 from harness import HarnessError
 from harness.campaign import follow
 from harness.campaign import outcome as outcomes
+from harness.campaign.batch import given_up
 from harness.campaign.child import Child, end_orphans
 from harness.campaign.host_run import run_folder
 from harness.campaign.journal import SEEDS, SPEC, Job, WorkSpec
@@ -208,7 +209,8 @@ class Controller:
             here = place.kind == "hosts" and place.name == job.place
             return here and (open_.ended or (not self._stop and now >= place.rest_until))
         if job.kind == "simulate":
-            return place.kind == "simulate" and not self._stop
+            # One that has begun may hold violations, and they count only when it ends.
+            return place.kind == "simulate" and (not self._stop or (self._stop == DONE and open_.begun))
         return place.kind != "hosts" and self._stop in ("", DONE)
 
     def _follow_ups_left(self) -> bool:
@@ -321,14 +323,14 @@ class Controller:
             done = _bytes_of(folder / SEEDS)
             place.tries = place.tries + 1 if done == place.done else 1
             place.done = done
-            if place.tries < TRIES and not self._stop:
+            if place.tries < TRIES and self._stop in ("", DONE):
                 self._start(place, open_)
                 return
             if self._stop and self._stop != DONE:
                 place.open = None
                 return
             reason = why or follow.ending(code, folder / "log")
-            found = CountedOutcome(unknown=open_.job.seeds, harness=[self._trouble(open_.job, reason)])
+            found = given_up(folder, open_.job, self._trouble(open_.job, reason))
         place.tries, place.done = 0, -1
         self.books.note("end", id=open_.job.id, code=code, why=why)
         self._count(place, found)

@@ -26,8 +26,8 @@ from harness.campaign.rotation import Turn, deal, deck
 from harness.campaign.tally import Counted, Flown, Group, Open, Tally, add_up, number
 from harness.systems import registry
 
-FIRST_SEARCH_RUNS = 50
-"""Searches begin this short, and double with each round of the deck: a short campaign has to see every card, too."""
+FIRST_BATCH = 50
+"""Batches begin this short, and double with each round of the deck: a short campaign has to see every card, too."""
 CANARY_SEEDS = 3
 CANARY_HOSTS_TRIES, CANARY_SIMULATED = 3, 9
 """Runs in which it is looked for before the harness is called blind."""
@@ -123,10 +123,9 @@ class Books:
         if kind == "hosts":
             job.seed = plan.seed + count
         else:
-            job.seed, job.seeds = plan.seed + tally.seeds, plan.simulator.batch
-            if plan.simulator.search == "guided" and not canary:
-                rounds = tally.dealt.get(place, 0) // len(deck(plan, place))
-                job.guided, job.seeds = True, min(job.seeds, FIRST_SEARCH_RUNS << rounds)
+            rounds = tally.dealt.get(place, 0) // len(deck(plan, place))
+            job.seed, job.seeds = plan.seed + tally.seeds, min(plan.simulator.batch, FIRST_BATCH << rounds)
+            job.guided = plan.simulator.search == "guided" and not canary
         if canary:
             job.canary, job.bug = True, plan.canary.bug
             if kind == "simulate":
@@ -140,7 +139,8 @@ class Books:
         if any(o.job.canary and o.job.kind == kind for o in self.tally.open.values()):
             return None
         flown = self.tally.canary.get(world, Flown())
-        tries, every = (CANARY_HOSTS_TRIES, 1) if world == HOSTS else (CANARY_SIMULATED, self.plan.simulator.batch)
+        short_batch = min(FIRST_BATCH, self.plan.simulator.batch)
+        tries, every = (CANARY_HOSTS_TRIES, 1) if world == HOSTS else (CANARY_SIMULATED, short_batch)
         if flown.runs >= tries if not flown.found else flown.since < self.plan.canary.every * every:
             return None
         names = {setting.name: setting.system_name for setting in self.plan.settings}

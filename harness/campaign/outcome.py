@@ -24,7 +24,7 @@ from harness.systems import registry
 
 FILE = "outcome.json"
 LISTED_MAX = 50
-"""Maximum number of a batch's failing runs that are reported individually; all are counted, in `groups`."""
+"""Number of a batch's failing runs that are listed.  Later ones are if they are new or kept.  All are counted."""
 
 
 class Failure(msgspec.Struct, omit_defaults=True):
@@ -111,7 +111,10 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
     def add(self, other: CountedOutcome) -> None:
         for name in ("valid", "invalid", "unknown", "cut", "seconds", "ops", "bytes"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
-        for name in ("failures", "unknowns", "harness"):
+        for failure in other.failures:
+            if len(self.failures) < LISTED_MAX or failure.folder or failure.signature.key not in self.groups:
+                self.failures.append(failure)
+        for name in ("unknowns", "harness"):
             mine = getattr(self, name)
             mine += getattr(other, name)[: LISTED_MAX - len(mine)]
         self.coverage.add(other.coverage)

@@ -8,7 +8,7 @@ TEMPLATE = """\
 #   onethrone campaign --resume
 
 name = "campaign"             # the campaign's folder is results/<name>/<UTC time>/
-seed = 0                      # of the first run; each run takes the next seed
+seed = 0                      # the first seed; runs and searches take the next ones
 length = "8h"                 # --for overrides it
 lease_s = 30.0                # how long a host keeps its faults after it last heard from its run
 triggers = 0.0                # on hosts, the chance that a fault waits for an event (docs/triggers.md)
@@ -76,7 +76,7 @@ collect_s = 60.0
 
 [canary]                      # a planted bug; until it is found, the harness is blind and the verdict unknown
 bug = "half-quorum"
-every = 100                   # runs of a place between two canaries
+every = 100                   # runs on hosts between two canaries; in the simulator, 50 times as many
 
 [deadlines]                   # seconds after which a process is ended, and its history judged
 hosts_s = 180.0               # to make, check and connect the hosts

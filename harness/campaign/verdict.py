@@ -139,6 +139,8 @@ def _doubts(plan: CampaignPlan, tally: Tally, expected: frozenset[str], blind: t
             doubts.append(f"setting {setting.name!r} gave no run")
     if tally.over not in (None, "", DONE):
         doubts.append(f"it ended before its time: {tally.over}")
+    if tally.over == DONE and (left := sum(o.begun and o.job.kind == "simulate" for o in tally.open.values())):
+        doubts.append(f"{number(left, 'batch was', 'batches were')} begun and not counted")
     return doubts
 
 

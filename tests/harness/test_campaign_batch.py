@@ -16,6 +16,7 @@ from harness.campaign.journal import Job, WorkSpec
 from harness.campaign.ledger import Books
 from harness.campaign.outcome import CountedOutcome
 from harness.campaign.plan import PLAN, SIMULATOR, load
+from harness.campaign.signature import Signature
 from harness.simulator.branching import RunRecipe
 from harness.simulator.guided import search
 from harness.simulator.simulated_run import SimulatedRun
@@ -79,7 +80,8 @@ def test_a_run_of_a_search_that_keeps_killing_its_process_is_unknown_and_the_oth
         with pytest.raises(Killed):
             batch.simulate(tmp_path, folder)
     found = finished(tmp_path, folder)
-    assert (found.valid, found.unknown, [trouble.seed for trouble in found.harness]) == (RUNS - 1, 1, [113])
+    assert (found.valid, found.unknown, [trouble.seed for trouble in found.harness]) == (RUNS - 1, 1, [100])
+    assert found.harness[0].why.startswith("in run 14 of this seed's search")
 
 
 def test_a_failure_of_a_short_run_is_kept_with_its_schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,11 +102,29 @@ def test_a_failure_counts_even_if_its_folder_cannot_be_made(tmp_path: Path, monk
     assert found.invalid == len(found.failures) == len(found.harness) > 0
 
 
-@pytest.mark.parametrize(("how", "lengths"), [("guided", [50, 100, 200, 300]), ("random", [300] * 4)])
-def test_searches_grow_with_each_round_of_the_deck_up_to_a_batch(tmp_path: Path, how: str, lengths: list[int]) -> None:
+def test_a_batch_that_is_given_up_keeps_what_it_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder = begun(tmp_path)
+    kill_at(monkeypatch, 3)
+    with pytest.raises(Killed):
+        batch.simulate(tmp_path, folder)
+    found = batch.given_up(folder, journal.spec_in(folder).job, outcome.Trouble("it does not start", 100))
+    assert (found.valid, found.unknown, len(found.harness)) == (3, RUNS - 3, 1)
+
+
+def test_a_common_failure_does_not_hide_a_rare_one_late_in_the_batch() -> None:
+    total = CountedOutcome()
+    for seed, promise in enumerate(["epochs"] * (outcome.LISTED_MAX + 5) + ["votes"]):
+        one = CountedOutcome(invalid=1)
+        one.failed(outcome.Failure(Signature(promise, "a shape", "onethrone", ""), "a message", seed, 1.0))
+        total.add(one)
+    assert [failure.signature.promise for failure in total.failures] == ["epochs"] * outcome.LISTED_MAX + ["votes"]
+
+
+@pytest.mark.parametrize("how", ["guided", "random"])
+def test_batches_grow_with_each_round_of_the_deck(tmp_path: Path, how: str) -> None:
     (tmp_path / PLAN).write_text(QUICK.replace("batch = 6", f'batch = 300\nsearch = "{how}"'))
     books = Books(tmp_path, load(tmp_path / PLAN), print)
     canary, *jobs = (books.next_run("simulate", SIMULATOR).job for _ in range(5))
     books.close()
     assert (canary.canary, canary.guided) == (True, False)
-    assert [(job.seeds, job.guided) for job in jobs] == [(length, how == "guided") for length in lengths]
+    assert [(job.seeds, job.guided) for job in jobs] == [(length, how == "guided") for length in (50, 100, 200, 300)]

@@ -44,7 +44,7 @@ KILLS = int(os.environ.get("ONETHRONE_TEST_KILLS", "2"))
 def night(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a short campaign with a planted bug among its settings."""
     place = tmp_path_factory.mktemp("night")
-    (place / "night.toml").write_text(QUICK + PLANTED)
+    (place / "night.toml").write_text(QUICK.replace("[simulator]", '[simulator]\nsearch = "random"') + PLANTED)
     results = place / "results"
 
     def enough(campaign: Path) -> bool:
@@ -202,7 +202,7 @@ def test_kills_at_random_instants_lose_no_run_and_count_none_twice(tmp_path: Pat
 
 def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path) -> None:
     deadlines = "[deadlines]\nseed_s = 10.0\nend_s = 0.5\n"
-    (tmp_path / "night.toml").write_text(QUICK.replace("batch = 6", 'batch = 2000\nsearch = "random"') + deadlines)
+    (tmp_path / "night.toml").write_text(QUICK.replace("batch = 6", "batch = 50").replace("40.0", "600.0") + deadlines)
     results = tmp_path / "results"
     process = begin(tmp_path / "night.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
     try:
@@ -221,6 +221,21 @@ def test_a_batch_that_hangs_is_ended_and_its_other_seeds_are_run(tmp_path: Path)
         process.wait(120)
     begun = [json.loads(line)["seed"] for line in seeds.read_bytes().splitlines()[:-1] if b"outcome" not in line]
     assert Counter(Counter(begun).values()).keys() <= {1, 2}
+
+
+def test_a_batch_that_was_cut_off_is_finished_and_counted_even_if_no_time_is_left(tmp_path: Path) -> None:
+    (tmp_path / "night.toml").write_text(QUICK.replace("batch = 6", "batch = 50"))
+    results = tmp_path / "results"
+    process = begin(tmp_path / "night.toml", "--results", results, "--for", "1h", log=tmp_path / "log")
+    try:
+        campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
+        until(lambda: len(entries(campaign, "begin")) > 1, "a batch after the canary's")
+    finally:
+        process.kill()
+        process.wait()
+    begun = {entry["id"] for entry in entries(campaign, "begin")}
+    onethrone("campaign", "--resume", campaign, "--for", "0.000001s", code=0)
+    assert begun <= {entry["id"] for entry in entries(campaign, "count")}
 
 
 def test_a_full_disk_stops_new_runs_in_time_and_the_campaign_goes_on_when_there_is_room(tmp_path: Path) -> None:
