@@ -10,6 +10,7 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -98,15 +99,21 @@ def measure_command(history: Path, switch: str) -> tuple[float, float]:
     return json.loads(done.stdout)["run"]["ops"] / took_s, mb
 
 
+@pytest.fixture
+def history() -> Iterator[Path]:
+    """A file in memory.  To read 1.7 GB from a virtual disk took up to 13 % of the processor time of a check."""
+    fd = os.memfd_create("history.jsonl")
+    yield Path(f"/proc/{os.getpid()}/fd/{fd}")
+    os.close(fd)
+
+
 @pytest.mark.benchmark
 @pytest.mark.timeout(1800)
-def test_three_million_states_of_many_groups_are_checked_in_little_memory_and_time(tmp_path: Path) -> None:
-    history = tmp_path / "history.jsonl"
+def test_three_million_states_of_many_groups_are_checked_in_little_memory_and_time(history: Path) -> None:
     counts = many_groups.write(history, STATES)
     turns = [(measure(DECODE, history)[0], *measure_command(history, "yes")) for _ in range(3)]
     decoding, checking, mb = map(max, zip(*turns, strict=True))
     by_sources, mb_of_sources = measure_command(history, "no")
-    history.unlink()
     print(
         f"\n{counts.total():,} ops of {many_groups.GROUPS} groups: decoding {decoding:,.0f} ops/s, checking "
         f"{' / '.join(f'{turn[1]:,.0f}' for turn in turns)} ops/s, ratio {decoding / checking:.2f}, {mb:.0f} MB; "
