@@ -43,7 +43,7 @@ from harness.simulator.worker import make_processes
 from nemesis.schedule import Schedule
 
 BATCH = 8
-"""Seeds of a batch: about a second of work, so that handing it out costs little (one seed takes 0.14 s)."""
+"""Seeds of a batch: enough work that handing it out costs little (one seed takes 0.03 s, compiled)."""
 BATCHES_WAITING = 2
 """Beside the one that a worker is at, so that it never waits for us."""
 TRIES = 3

@@ -90,7 +90,7 @@ def _table(tried: Tried, pairs: Sequence[tuple[str, str]], planned: int) -> str:
     outcomes = Counter(row.outcome for row in rows)
     done = str(min(counts)) + (f" to {max(counts)}" if max(counts) > min(counts) else "")
     lines = [
-        f"Each arm has {done} of its {planned} trials. Of {len(rows)} comparisons, guided search wins "
+        f"Each arm has {done} trials, and needs {planned}. Of {len(rows)} comparisons, guided search wins "
         f"{outcomes['guided wins']} and loses {outcomes['guided loses']}.",
         "",
         "| bug | guided: found | median | against | found | median | A12 | p | outcome |",
