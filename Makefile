@@ -15,7 +15,7 @@
 #   make audit   known vulnerabilities of what requirements.lock installs; needs the internet
 
 SHELL := /bin/bash
-# The distribution's Python, if it is new enough.  It is an optimised build; one that pyenv made is 10 to 20 % slower.
+# The distribution's Python, if it is new enough.  It is an optimised build; one that pyenv made took about 8 % longer.
 PYTHON ?= $(shell /usr/bin/python3 -c 'import sys; print(sys.executable if sys.version_info >= (3, 11) else "python3")' 2>/dev/null || echo python3)
 SEED ?= 7
 # Tests wait for hosts more than they compute.  With four processes on two cores they take 21 minutes instead of 33, but
