@@ -178,6 +178,7 @@ class _ExplorationWatch:
         self.lost = False
         """A shard is lost, so nothing can be saved."""
         self.began = self.said_at = time.monotonic()
+        self.levels_said = len(exploration.growth)
 
     def run(self) -> None:
         gc.collect()
@@ -217,14 +218,19 @@ class _ExplorationWatch:
             self.stopped = self.stopped or f"it takes more than --memory {_size(self.memory_max)}"
         if not self.quiet and now - self.said_at >= LINE_EVERY_S:
             self.said_at = now
-            it = self.exploration
-            print(
-                f"{now - self.began:7.1f}s  {counted(it.states, 'state')}, {it.waiting} waiting, depth {it.depth}, "
-                f"{counted(it.reorderings, 'reordering')}, {it.transitions / (it.seconds or 1):.0f} transitions/s",
-                file=sys.stderr,
-                flush=True,
-            )
+            for line in self._progress():
+                print(f"{now - self.began:7.1f}s  {line}", file=sys.stderr, flush=True)
         return not self.stopped
+
+    def _progress(self) -> list[str]:
+        it = self.exploration
+        levels, self.levels_said = it.growth[self.levels_said :], len(it.growth)
+        return [
+            *[f"complete for {_orders(level.reorderings)}: {counted(level.states, 'state')}" for level in levels[-1:]],
+            f"{counted(it.states, 'state')}, {it.waiting} waiting, depth {it.depth}, "
+            f"{counted(it.reorderings, 'reordering')}, {it.transitions / (it.seconds or 1):.0f} transitions/s, "
+            f"{it.memory >> 20} MB",
+        ]
 
 
 def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, resumed: Path | None) -> dict[str, Any]:
@@ -249,6 +255,7 @@ def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, r
         "core_s": round(exploration.seconds, 2),
         "wall_s": round(time.monotonic() - watch.began, 2),
         "transitions_per_core_s": round(exploration.transitions / (exploration.seconds or 1)),
+        "growth": [level._asdict() for level in exploration.growth],
         "stopped": watch.stopped or None,
     }
     if exploration.found is not None:

@@ -24,7 +24,7 @@ import struct
 import zlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 from harness import HarnessError, UsageError
 from harness.explore.ensemble import Ensembles, State
@@ -49,8 +49,18 @@ Place = Callable[[Ensembles], Shards]
 
 _SAVED = (
     *("longest_ms", "transitions", "settled", "beyond", "dismissed"),
-    *("reorderings", "explored", "depth", "deepest", "seconds"),
+    *("reorderings", "explored", "depth", "deepest", "seconds", "growth"),
 )
+
+
+class Level(NamedTuple):
+    """What it took to finish every order with up to so many reorderings, from the start."""
+
+    reorderings: int
+    states: int
+    transitions: int
+    core_s: float
+    memory_mb: int
 
 
 class Exploration:
@@ -75,6 +85,8 @@ class Exploration:
         the states of fewer reorderings are looked at for their next one."""
         self.seconds = 0.0
         """Of the processor, in all shards."""
+        self.growth: list[Level] = []
+        """One for each number of reorderings that was explored."""
         self.found: list[int] | None = None
         """The choices that lead to a broken promise."""
         self._held = Holding(0, 0, 0, 0, 0, 0.0)
@@ -125,6 +137,9 @@ class Exploration:
             else:
                 self._look_for_leaders(confirm)
                 self.explored = self.reorderings - (self.found is not None)
+                if self.explored == len(self.growth):
+                    took = round(self.seconds, 2), self.memory >> 20
+                    self.growth.append(Level(self.explored, self.states, self.transitions, *took))
                 if self.found is not None or not self._held.later or self.reorderings >= limit:
                     break
                 self._count(self._shards.all(Shard.go_on_with, "later"))
