@@ -276,8 +276,10 @@ class Conductor:
         return self._begin(resolve(fault, view, self._schedule.seed))
 
     def _begin(self, resolved: Resolved, event: tuple[str, int] | None = None) -> ToDo:
-        in_force = [other.resolved.effects for other in self._begun.values()]
-        refused = self._limits.refuse(resolved.acting, resolved.effects, in_force)
+        refused = ""
+        if self._limits != NO_LIMITS:
+            in_force = [other.resolved.effects for other in self._begun.values()]
+            refused = self._limits.refuse(resolved.acting, resolved.effects, in_force)
         begun = self._keep(resolved, event)
         invoke = self._note("invoke", begun)
         if refused or not resolved.hosts:

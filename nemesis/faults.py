@@ -159,13 +159,18 @@ class Resolved(msgspec.Struct, frozen=True):
 
     def value(self, step: str) -> dict[str, Any]:
         """The value of the history op for `step`: "start" or "stop"."""
-        value: dict[str, Any] = {"fault": self.fault.id, "step": step, "hosts": list(self.hosts)}
-        value |= {"targets": list(self.targets), "reason": self.reason} if self.fault.targets else {}
-        value |= {"shape": self.fault.shape} if self.fault.shape else {}
-        value |= {"grudge": self.grudge} if self.grudge else {}
-        value |= self.fault.params
-        value |= self.kind.about(self.fault.params)
-        return value | {"effects": self.effects if step == "start" else []}
+        fault = self.fault
+        value: dict[str, Any] = {"fault": fault.id, "step": step, "hosts": list(self.hosts)}
+        if fault.targets:
+            value["targets"], value["reason"] = list(self.targets), self.reason
+        if fault.shape:
+            value["shape"] = fault.shape
+        if self.grudge:
+            value["grudge"] = self.grudge
+        value |= fault.params
+        value |= self.kind.about(fault.params)
+        value["effects"] = self.effects if step == "start" else []
+        return value
 
     def orders(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Order]:
         """One request for each host that has to act.  `addresses` are all IP addresses of each host, as literals."""
@@ -245,7 +250,7 @@ def resolve(fault: Fault, view: View, seed: int) -> Resolved:
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
         return Resolved(fault, hosts, hosts, reason)
-    cut = grudges.to_dict(grudges.SHAPES[fault.shape](view.servers, hosts, rng))
+    cut = grudges.links(fault.shape, view.servers, hosts, rng)
     return Resolved(fault, _acting(cut, view.servers), hosts, reason, cut)
 
 

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
 if TYPE_CHECKING:  # it takes longer to import than a shell may wait for a completion
@@ -190,6 +191,19 @@ SHAPES: dict[str, Shape] = {
 
 AIMED = ("isolate", "split", "deaf", "mute")
 """Shapes that mean nothing without targets; the others draw what they need."""
+
+
+def links(shape: str, servers: tuple[str, ...], chosen: tuple[str, ...], rng: random.Random) -> dict[str, list[str]]:
+    """The grudge of the shape with this name, as plain data."""
+    if shape in AIMED or shape == "shatter":
+        return {server: [*drops] for server, drops in _undrawn(shape, servers, chosen).items()}
+    return to_dict(SHAPES[shape](servers, chosen, rng))
+
+
+@lru_cache(256)
+def _undrawn(shape: str, servers: tuple[str, ...], chosen: tuple[str, ...]) -> dict[str, list[str]]:
+    """Of a shape that draws nothing.  Simulated runs ask for the same few again and again, and graphs are slow."""
+    return to_dict(SHAPES[shape](servers, chosen, random.Random(0)))
 
 
 def _pair(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> tuple[str, str]:

@@ -133,11 +133,11 @@ class Observer:
             for group, value in states.items():
                 if host in self._up and _leads(value):
                     leaders[group] = max(leaders.get(group, (0, "")), (value.get("epoch") or 0, host))
-        if len(leaders) == 1:
-            return leaders.popitem()[1][1]
+        if len(leaders) <= 1:
+            return leaders.popitem()[1][1] if leaders else None
         led = Counter(host for _, host in leaders.values())
         newest = {leaders[group][1]: place for place, group in enumerate(self._groups) if group in leaders}
-        return max(led, key=lambda host: (led[host], newest.get(host, 0), host)) if led else None
+        return max(led, key=lambda host: (led[host], newest.get(host, 0), host))
 
     @property
     def epochs(self) -> int:

@@ -236,19 +236,13 @@ class _SimulatedWorker:
         last = clients.next_value - 1
         value = clients.random.randint(max(1, last + 1 - RECENT), last)
         self.begin("read", [value, None])
-        server, path = self.host, path_of(value)
         clients.cxid += 1
         key = (self.session, clients.cxid)
-
-        def answer(process: SimulatedProcess) -> None:
-            data = process.server.database.nodes.get(path)
-            call.value = [value, None if data is None else int(data)]
-            clients.end(key, 0)
-
-        call = _Read(process, lambda error: self.end("read", call.value, server, error), [value, None])
+        read = _Read(self, key, value)
+        call = _Call(process, read.done)
         clients.calls[key] = call
         clients.of_process.setdefault(process, {})[key] = None
-        clients.world.tell(process, ClientRead(answer))
+        clients.world.tell(process, ClientRead(read.answer))
         if not call.over:
             clients.world.at(clients.world.now + DEADLINE, clients.end, key, None)
 
@@ -271,9 +265,20 @@ class _SimulatedWorker:
             self.later(clients.period)
 
 
-class _Read(_Call):
-    __slots__ = ("value",)
+class _Read:
+    """A worker's read of one register."""
 
-    def __init__(self, process: SimulatedProcess, done: Callable[[int | None], None], value: list[int | None]) -> None:
-        super().__init__(process, done)
-        self.value = value
+    def __init__(self, worker: _SimulatedWorker, key: tuple[int, int], register: int) -> None:
+        self.worker = worker
+        self.key = key
+        self.server = worker.host
+        self.register = register
+        self.found: int | None = None
+
+    def answer(self, process: SimulatedProcess) -> None:
+        data = process.server.database.nodes.get(path_of(self.register))
+        self.found = None if data is None else int(data)
+        self.worker.clients.end(self.key, 0)
+
+    def done(self, error: int | None) -> None:
+        self.worker.end("read", [self.register, self.found], self.server, error)

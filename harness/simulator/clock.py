@@ -17,6 +17,11 @@ SECOND: Final = 1_000_000_000
 ORDINARY: Final = 1_000_000
 
 
+def _scaled(time: int, times: int, by: int, plus: int = 0) -> int:
+    """`(time * times + plus) // by`.  Compiled, a product takes ten times as long if a factor is above 2^30."""
+    return time // by * times + (time % by * times + plus) // by
+
+
 class SimulatedClock:
     """All times in nanoseconds; `drift_ppm` is how much its ordinary rate is off."""
 
@@ -31,7 +36,7 @@ class SimulatedClock:
     def read(self, true: int) -> int:
         if self.rate == ORDINARY:
             return self.base + true - self.since
-        return self.base + (true - self.since) * self.rate // ORDINARY
+        return self.base + _scaled(true - self.since, self.rate, ORDINARY)
 
     def when(self, reading: int) -> int | None:
         """The first true time at which it reads at least this; None: never, it is frozen."""
@@ -39,7 +44,7 @@ class SimulatedClock:
             return self.since
         if not self.rate:
             return None
-        return self.since - (self.base - reading) * ORDINARY // self.rate + 1
+        return self.since + _scaled(reading - self.base, ORDINARY, self.rate, self.rate - 1) + 1
 
     def unbent(self, true: int) -> int:
         """What it would read if it had never been bent, but for jumps that are over."""

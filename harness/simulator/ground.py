@@ -72,13 +72,19 @@ class Path:
 
 
 class Pipe:
-    """One direction of a connection; `end` is its sender's end of the link."""
+    """One end of a connection, and the direction in which it sends."""
 
-    __slots__ = ("back", "end", "last", "link", "path", "queue", "rto", "since", "stalled", "unacked")
+    __slots__ = ("back", "conn", "last", "link", "other", "path", "process", "queue", "rto", "since",
+                 "stalled", "unacked")  # fmt: skip
 
-    def __init__(self, link: SimulatedLink, end: int, path: Path, back: Path) -> None:
+    def __init__(self, link: SimulatedLink, path: Path, back: Path) -> None:
         self.link = link
-        self.end = end
+        self.other = self
+        """The other end, once there is one."""
+        self.process: SimulatedProcess | None = None
+        """Whose it is, while it is open.  So nothing here keeps a dead server in memory."""
+        self.conn = 0
+        """What its process calls it; 0 until the process has heard of it."""
         self.path = path
         self.back = back
         self.queue: list[Message | LinkEnd] = []
@@ -90,24 +96,36 @@ class Pipe:
         self.unacked = 0
         self.rto = 0
 
+    @property
+    def open(self) -> bool:
+        return self.process is not None
+
+    def open_for(self, process: SimulatedProcess) -> None:
+        self.process = process
+        process.pipes[self] = None
+
+    def shut(self) -> None:
+        if self.process is not None:
+            del self.process.pipes[self]
+            self.process = None
+
 
 class SimulatedLink:
-    """One connection: end 0 dialled, end 1 accepted.  A process is told of its end while that is open."""
+    """One connection, with the `Pipe`s of its two ends."""
 
-    __slots__ = ("accepted_at", "conns", "dead", "opened", "pipes", "port", "procs", "silently", "up")
+    __slots__ = ("accepted_at", "acceptor", "dead", "dialler", "port", "silently", "up")
 
-    def __init__(self, port: str, dialler: SimulatedProcess, conn: int, there: Path, back: Path) -> None:
+    def __init__(self, port: str, there: Path, back: Path) -> None:
         self.port = port
-        self.procs: list[SimulatedProcess | None] = [dialler, None]
-        self.conns = [conn, 0]
-        self.opened = [True, False]
         self.up = False
         self.dead = False
         """Nothing arrives any more."""
         self.silently = False
         """... and an end that sends is told so."""
         self.accepted_at = 0
-        self.pipes = (Pipe(self, 0, there, back), Pipe(self, 1, back, there))
+        """0 until it is accepted."""
+        self.dialler, self.acceptor = Pipe(self, there, back), Pipe(self, back, there)
+        self.dialler.other, self.acceptor.other = self.acceptor, self.dialler
 
 
 class ClientRead:
@@ -169,8 +187,8 @@ class SimulatedHost:
 class SimulatedProcess:
     """One life of a server."""
 
-    __slots__ = ("alive", "backlog", "busy", "conns", "doom", "doomed_by_disk", "held", "host", "last", "links", "next",
-                 "on_death", "rest", "server", "timers", "wakes")  # fmt: skip
+    __slots__ = ("alive", "backlog", "busy", "conns", "doom", "doomed_by_disk", "held", "host", "last", "next",
+                 "on_death", "pipes", "rest", "server", "timers", "wakes")  # fmt: skip
 
     def __init__(self, host: SimulatedHost, server: Server) -> None:
         self.host = host
@@ -184,8 +202,8 @@ class SimulatedProcess:
         """Effects that are still to be performed by a process that was paused while it synced."""
         self.backlog: deque[Any] = deque()
         self.conns: dict[int, Pipe] = {}
-        self.links: dict[Any, int] = {}
-        """Open connections, and which end is ours."""
+        self.pipes: dict[Pipe, None] = {}
+        """Its open ends of connections, also those that it has not heard of yet."""
         self.timers: dict[str, int] = {}
         """Due, by its own clock."""
         self.wakes: dict[str, int] = {}

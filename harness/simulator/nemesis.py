@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -29,6 +30,20 @@ from harness.systems.base import EventLines
 from nemesis.conductor import START, Arm, Conductor, Dispatch, Due, HostAnswer, Note, StopAfter, ToDo
 from nemesis.faults import Resolved, When
 from nemesis.schedule import Schedule
+from nemesis.targets import View
+
+_NO_VIEW = View(())
+"""Only a fault that starts is aimed."""
+
+
+class _Sent:
+    """A fault's start or stop that was sent to these hosts `at` this time, and their answers so far."""
+
+    def __init__(self, send: Dispatch, hosts: list[str], at: int) -> None:
+        self.send = send
+        self.hosts = hosts
+        self.at = at
+        self.answers: dict[str, HostAnswer] = {}
 
 
 class _Armed:
@@ -89,7 +104,8 @@ class SimulatedNemesis:
             self._world.at(self._world.now + round(due.at_s * SECOND), self._due, due)
 
     def _due(self, due: Due) -> None:
-        self._carry_out(self._conductor.due(due, self._observer.view(self._conductor.broken)))
+        view = self._observer.view(self._conductor.broken) if due.step == START else _NO_VIEW
+        self._carry_out(self._conductor.due(due, view))
         if due.phase:
             self._on_phase(due.phase)
 
@@ -153,24 +169,29 @@ class SimulatedNemesis:
 
     def _send(self, send: Dispatch) -> None:
         """To each of its hosts, each at its own instant; the conductor hears when the last one is done."""
-        resolved, world, asked = send.resolved, self._world, self._world.now
+        world, resolved = self._world, send.resolved
         hosts = [host for host in resolved.hosts if host not in send.done]
-        carrier = self._carriers[resolved.fault.kind]
-        answers: dict[str, HostAnswer] = {}
-
-        def one_done(name: str, began: int, seen: Evidence) -> None:
-            answers[name] = HostAnswer(True, seen, began=began, done=world.now)
-            if len(answers) == len(hosts):
-                in_order = {host: answers[host] for host in hosts}
-                self._carry_out(self._conductor.answered(resolved.fault.id, in_order, (world.now - asked) / 1e6))
-
-        def begin(host: SimulatedHost) -> None:
-            began = world.now
-            do = carrier.begin if send.step == START else carrier.end
-            do(resolved, host, lambda seen: one_done(host.name, began, seen))
-
+        sent = _Sent(send, hosts, world.now)
         if not hosts:
-            self._carry_out(self._conductor.answered(resolved.fault.id, {}, 0.0))
+            self._answered(sent)
         for name in hosts:
             latency = round(self._random.random() * self._knobs.fault_latency)
-            world.at(world.now + latency, begin, world.hosts[name])
+            world.at(world.now + latency, self._arrive, sent, world.hosts[name])
+
+    def _arrive(self, sent: _Sent, host: SimulatedHost) -> None:
+        carrier = self._carriers[sent.send.resolved.fault.kind]
+        done = partial(self._done, sent, host.name, self._world.now)
+        if sent.send.step == START:
+            carrier.begin(sent.send.resolved, host, done)
+        else:
+            carrier.end(sent.send.resolved, host, done)
+
+    def _done(self, sent: _Sent, host: str, began: int, seen: Evidence) -> None:
+        sent.answers[host] = HostAnswer(True, seen, "", False, began, self._world.now, 0)
+        if len(sent.answers) == len(sent.hosts):
+            self._answered(sent)
+
+    def _answered(self, sent: _Sent) -> None:
+        in_order = {host: sent.answers[host] for host in sent.hosts}
+        took_ms = (self._world.now - sent.at) / 1e6
+        self._carry_out(self._conductor.answered(sent.send.resolved.fault.id, in_order, took_ms))

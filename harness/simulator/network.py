@@ -66,9 +66,9 @@ class Network:
     def send(self, pipe: Pipe, message: Message | LinkEnd) -> None:
         link = pipe.link
         if link.dead:
-            if link.silently and link.opened[pipe.end]:
+            if link.silently and pipe.open:
                 link.silently = False
-                self.world.at(self.world.now + self.delay(pipe.path), self.lose, link, pipe.end, "reset by the peer")
+                self.world.at(self.world.now + self.delay(pipe.path), self.lose, pipe, RESET.reason)
             return
         pipe.queue.append(message)
         if not pipe.stalled:
@@ -142,30 +142,27 @@ class Network:
         self.hand_over(pipe, pipe.queue.pop(0))
 
     def hand_over(self, pipe: Pipe, message: Message | LinkEnd) -> None:
-        link, end = pipe.link, 1 - pipe.end
-        process = link.procs[end]
-        assert process is not None
+        link, to = pipe.link, pipe.other
         if isinstance(message, LinkEnd):
-            if link.opened[end]:
-                self.lose(link, end, message.reason)
+            self.lose(to, message.reason)
             link.dead = True
             self._links.pop(link, None)
             return
-        if not link.opened[end]:
+        process = to.process
+        if process is None:
             self.kill(link)
-            if link.opened[pipe.end] and not pipe.back.blocked:
-                self.world.at(self.world.now + self.delay(pipe.back), self.lose, link, pipe.end, RESET.reason)
+            if pipe.open and not pipe.back.blocked:
+                self.world.at(self.world.now + self.delay(pipe.back), self.lose, pipe, RESET.reason)
             return
         self.messages += 1
-        conn = link.conns[end]
-        if not conn:
+        if not to.conn:
             if self.world.now > link.accepted_at + self.patience:
-                link.opened[end] = False  # it was given up long ago
+                to.process = None  # it was given up long ago
                 self.hand_over(pipe, message)
                 return
-            conn = link.conns[end] = process.new_accepted(link.pipes[end])
-            self.world.tell(process, Accepted(conn, link.port))
-        self.world.tell(process, Received(conn, message))
+            to.conn = process.new_accepted(to)
+            self.world.tell(process, Accepted(to.conn, link.port))
+        self.world.tell(process, Received(to.conn, message))
 
     # ---- stalls ----------------------------------------------------------------------------------------------------
 
@@ -206,7 +203,7 @@ class Network:
         if pipe.since == since and not link.dead and (pipe.stalled or pipe.back.blocked):
             self.world.reached("unacknowledged-too-long")
             self.kill(link, silently=True)
-            self.lose(link, pipe.end, "Connection timed out")
+            self.lose(pipe, "Connection timed out")
 
     def hold(self, path: Path) -> None:
         """Everything on the path waits, as behind a switch that stalls."""
@@ -226,7 +223,7 @@ class Network:
         for arrive, what in held:
             self.world.at(now + self.delay(path), arrive, *what)
         for link in self._links:
-            for pipe in link.pipes:
+            for pipe in (link.dialler, link.acceptor):
                 if pipe.path is path and pipe.stalled:
                     self.world.at(now + self.delay(path), self.retry, pipe)
 
@@ -235,14 +232,14 @@ class Network:
         now = self.world.now
         path.busy_until = min(path.busy_until, now)
         for link in self._links:
-            for pipe in link.pipes:
+            for pipe in (link.dialler, link.acceptor):
                 if pipe.path is path and pipe.last > now + RTO_FIRST and not pipe.stalled:
                     pipe.last = now
                     self.stall(pipe)
 
     def arrive_late(self, pipe: Pipe, messages: list[Message | LinkEnd]) -> None:
         for message in messages:
-            if pipe.link.opened[1 - pipe.end]:
+            if pipe.other.open:
                 self.hand_over(pipe, message)
 
     # ---- connections -----------------------------------------------------------------------------------------------
@@ -250,25 +247,26 @@ class Network:
     def dial(self, process: SimulatedProcess, dial: Dial) -> None:
         target = self.world.at_address[dial.address[0]]
         here = process.host.name
-        link = SimulatedLink(dial.port, process, dial.conn, self.paths[here, target], self.paths[target, here])
-        process.conns[dial.conn] = link.pipes[0]
-        process.links[link] = 0
+        link = SimulatedLink(dial.port, self.paths[here, target], self.paths[target, here])
+        link.dialler.conn = dial.conn
+        link.dialler.open_for(process)
+        process.conns[dial.conn] = link.dialler
         self.syn(link, target, self.world.now + dial.timeout_ms * MS)
 
     def syn(self, link: SimulatedLink, target: str, deadline: int) -> None:
         """One attempt of a dial, and the next one if there is no answer."""
-        if not link.opened[0] or link.up:
+        if not link.dialler.open or link.up:
             return
         now = self.world.now
         if now >= deadline:
-            self.lose(link, 0, "no connection in time")
+            self.lose(link.dialler, "no connection in time")
             return
-        self.world.at(now + self.delay(link.pipes[0].path), self.syn_arrives, link, target)
+        self.world.at(now + self.delay(link.dialler.path), self.syn_arrives, link, target)
         self.world.at(min(now + self.attempt, deadline), self.syn, link, target, deadline)
 
     def syn_arrives(self, link: SimulatedLink, target: str) -> None:
-        there, back = link.pipes[0].path, link.pipes[1].path
-        if not link.opened[0] or link.up:
+        there, back = link.dialler.path, link.acceptor.path
+        if not link.dialler.open or link.up:
             return
         for path in (there, back):
             if not self.gets_through(path, None):
@@ -280,38 +278,33 @@ class Network:
         if process is None:
             self.world.at(answered, self.refuse, link)
             return
-        if link.procs[1] is None:
-            link.procs[1] = process
-            link.opened[1] = True
+        if not link.accepted_at:
+            link.acceptor.open_for(process)
             link.accepted_at = self.world.now
-            process.links[link] = 1
         self.world.at(answered, self.connected, link)
 
     def refuse(self, link: SimulatedLink) -> None:
         if not link.up:
-            self.lose(link, 0, "Connection refused")
+            self.lose(link.dialler, "Connection refused")
 
     def connected(self, link: SimulatedLink) -> None:
-        process = link.procs[0]
-        if link.up or not link.opened[0] or process is None:
+        process = link.dialler.process
+        if link.up or process is None:
             return
         if link.dead:  # whoever accepted it has died meanwhile
-            self.lose(link, 0, RESET.reason)
+            self.lose(link.dialler, RESET.reason)
             return
         link.up = True
         self._links[link] = None
-        self.world.tell(process, Connected(link.conns[0]))
+        self.world.tell(process, Connected(link.dialler.conn))
 
     def hang_up(self, pipe: Pipe) -> None:
         """This end closes, after what it has sent."""
         self.close(pipe, FIN)
 
     def close(self, pipe: Pipe, how: LinkEnd) -> None:
-        link, end = pipe.link, pipe.end
-        process = link.procs[end]
-        link.opened[end] = False
-        if process is not None:
-            process.links.pop(link, None)
+        link = pipe.link
+        pipe.shut()
         if link.up and not link.dead:
             self.send(pipe, how)
         elif not link.up:
@@ -320,26 +313,24 @@ class Network:
     def kill(self, link: SimulatedLink, silently: bool = False) -> None:
         link.dead = True
         link.silently = silently
-        for pipe in link.pipes:
+        for pipe in (link.dialler, link.acceptor):
             if pipe.path.holds and pipe.queue:
                 pipe.path.held.append((self.arrive_late, (pipe, pipe.queue[:WINDOW])))
             pipe.queue.clear()
         self._links.pop(link, None)
 
-    def lose(self, link: SimulatedLink, end: int, reason: str) -> None:
+    def lose(self, pipe: Pipe, reason: str) -> None:
         """The process at this end is told that its connection is over."""
-        process = link.procs[end]
-        if not link.opened[end] or process is None:
+        process = pipe.process
+        if process is None:
             return
-        link.opened[end] = False
-        process.links.pop(link, None)
-        if link.conns[end]:
-            self.world.tell(process, Lost(link.conns[end], reason))
+        pipe.shut()
+        if pipe.conn:
+            self.world.tell(process, Lost(pipe.conn, reason))
 
     def abandon(self, process: SimulatedProcess, rng: random.Random) -> None:
         """Its process is gone: of what is under way to its peers a random part still arrives, and then the end."""
-        for link, end in list(process.links.items()):
-            pipe = link.pipes[end]
+        for pipe in list(process.pipes):
             whole = rng.random() < 0.5
             if not whole and pipe.queue:
                 self.world.reached("cut-in-the-middle")
@@ -379,13 +370,13 @@ class Network:
         if not self._links:
             return
         link = self._weather.choice(list(self._links))
-        ends = [0, 1]
+        ends = [link.dialler, link.acceptor]
         if self._weather.random() < self._knobs.half_open:
             self.world.reached("half-open")
-            ends = self._weather.choice(([0], [1], []))
+            ends = self._weather.choice(([link.dialler], [link.acceptor], []))
         self.kill(link, silently=True)
         for end in ends:
-            self.world.at(self.world.now + self.delay(link.pipes[end].back), self.lose, link, end, "reset by the peer")
+            self.world.at(self.world.now + self.delay(end.back), self.lose, end, RESET.reason)
 
 
 class _Arrival(Happening):

@@ -34,6 +34,43 @@ static __attribute__((noinline, unused)) PyObject *read_slot(Slot *slot, PyObjec
     return value ? Py_NewRef(value) : PyObject_GetAttr(object, name);
 }
 
+/* A named tuple is made by a function that Python generates and interprets: a twentieth of a seed.  Where all fields
+ * are given in order, this makes it directly.  One of numbers, texts and bytes alone is hidden from the garbage
+ * collector, as Python hides a plain tuple of them.
+ */
+typedef struct {
+    unsigned int version;
+    Py_ssize_t fields; /* -1 if the class is no named tuple */
+} Shape;
+
+static void __attribute__((noinline, unused)) find_shape(Shape *shape, PyTypeObject *type) {
+    PyObject *fields = PyDict_GetItemString(type->tp_dict, "_fields");
+    int named = fields && PyTuple_CheckExact(fields) && PyDict_GetItemString(type->tp_dict, "_field_defaults");
+    shape->version = type->tp_version_tag;
+    shape->fields = named && shape->version ? PyTuple_GET_SIZE(fields) : -1;
+}
+
+static __attribute__((noinline, unused)) PyObject *
+call(Shape *shape, PyObject *callable, PyObject *const *arguments, size_t count, PyObject *names) {
+    PyTypeObject *type = (PyTypeObject *)callable;
+    if (names || !PyType_CheckExact(callable) || type->tp_base != &PyTuple_Type)
+        return PyObject_Vectorcall(callable, arguments, count, names);
+    if (!shape->version || shape->version != type->tp_version_tag)
+        find_shape(shape, type);
+    if (shape->fields != PyVectorcall_NARGS(count))
+        return PyObject_Vectorcall(callable, arguments, count, names);
+    PyObject *made = type->tp_alloc(type, shape->fields);
+    int plain = 1;
+    for (Py_ssize_t at = 0; made && at < shape->fields; at++) {
+        PyTuple_SET_ITEM(made, at, Py_NewRef(arguments[at]));
+        plain &= !PyType_IS_GC(Py_TYPE(arguments[at]));
+    }
+    if (made && plain)
+        PyObject_GC_UnTrack(made);
+    return made;
+}
+
 #ifndef Py_GIL_DISABLED
+#define PyObject_Vectorcall(...) ({ static Shape shape; call(&shape, __VA_ARGS__); })
 #define PyObject_GetAttr(object, name) ({ static Slot slot; read_slot(&slot, object, name); })
 #endif

@@ -194,6 +194,7 @@ class World(Ground):
         )
         for told in process.on_death:
             told()
+        process.on_death.clear()  # they refer to it
 
     def kill(self, process: SimulatedProcess) -> None:
         self.die(process, {"how": "signal", "code": 9})
@@ -296,13 +297,13 @@ class World(Ground):
                 process.doom -= 1
             if isinstance(effect, Send):
                 pipe = conns.get(effect.conn)
-                if pipe is not None and pipe.link.opened[pipe.end]:
+                if pipe is not None and pipe.open:
                     network.send(pipe, effect.message)
             elif isinstance(effect, SetTimer):
                 self.set_timer(process, effect.name, effect.due)
             elif isinstance(effect, HangUp):
                 pipe = conns.pop(effect.conn, None)
-                if pipe is not None and pipe.link.opened[pipe.end]:
+                if pipe is not None and pipe.open:
                     network.hang_up(pipe)
             elif isinstance(effect, Reached):
                 self.reached(effect.mark)

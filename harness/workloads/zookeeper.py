@@ -30,6 +30,7 @@ import contextlib
 import struct
 import time
 from dataclasses import dataclass
+from functools import lru_cache
 from types import TracebackType
 
 from harness.workloads.base import ClientError, Connect, Failed, SocketLike, Unknown
@@ -283,6 +284,7 @@ def _read_buffer(reply: bytes, at: int) -> tuple[bytes, int]:
 ROOT = "/onethrone"
 
 
+@lru_cache(1024)
 def path_of(value: int) -> str:
     """The node that holds `value`."""
     return f"{ROOT}/{value:010d}"

@@ -220,7 +220,7 @@ class Election(Connections):
         self.propose(heard if self.better(heard, own) else own)
 
     def propose(self, vote: Vote) -> None:
-        self.proposal = vote._replace(round=self.round)
+        self.proposal = Vote(vote.leader, vote.zxid, self.round, vote.epoch)
         self.finalize_at = None
         self.interval = self.first_interval()
         self.tell_all()
@@ -312,4 +312,4 @@ class Election(Connections):
 
     def update_election_vote(self, epoch: int) -> None:
         """An established leader's servers vote for it with its new epoch (ZOOKEEPER-1732; section 3.8)."""
-        self.vote = self.vote._replace(epoch=epoch)
+        self.vote = Vote(self.vote.leader, self.vote.zxid, self.vote.round, epoch)

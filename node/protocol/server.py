@@ -54,14 +54,12 @@ class Server(Leader, Learner):
     def start(self, now: int) -> List[Effect]:
         """The server process has started; its disk is as `durable` said."""
         self.now = now
-        self.out = []
         self.look_for_leader("started")
         return self.take_effects()
 
     def step(self, now: int, event: Event) -> List[Effect]:
         """One event, at `now` (ns on the server's monotonic clock, never less than before)."""
         self.now = now
-        self.out = []
         if isinstance(event, Received):
             self.on_received(event.conn, event.message)
         elif isinstance(event, TimerDue):

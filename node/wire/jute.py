@@ -47,8 +47,9 @@ class Reader:
         return self.data[position:end]
 
     def int32(self, field: str) -> int:
-        (value,) = _INT32.unpack(self.take(4, field))
-        return value  # type: ignore[no-any-return]
+        data = self.take(4, field)
+        unsigned = data[0] << 24 | data[1] << 16 | data[2] << 8 | data[3]
+        return unsigned if data[0] < 128 else unsigned - (1 << 32)
 
     def int64(self, field: str) -> int:
         (value,) = _INT64.unpack(self.take(8, field))
@@ -102,7 +103,7 @@ def int64(value: int) -> bytes:
 
 
 def buffer(data: Optional[bytes]) -> bytes:
-    return _INT32.pack(-1) if data is None else _INT32.pack(len(data)) + data
+    return _INT32.pack(-1) if data is None else int32(len(data)) + data
 
 
 def string(text: str) -> bytes:

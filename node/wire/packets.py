@@ -77,15 +77,18 @@ def decode_ping_sessions(data: Optional[bytes]) -> Dict[int, int]:
 # ---- transactions and requests -----------------------------------------------------------------------------------
 
 
+_TXN_HEADER = struct.Struct(">qiqqi")
+
+
 def encode_txn(txn: Txn) -> bytes:
     """Data of PROPOSAL and INFORM: TxnHeader, then the record."""
-    return struct.pack(">qiqqi", txn.session, txn.cxid, txn.zxid, txn.time_ms, txn.type) + txn.record
+    return _TXN_HEADER.pack(txn.session, txn.cxid, txn.zxid, txn.time_ms, txn.type) + txn.record
 
 
 def decode_txn(data: Optional[bytes]) -> Txn:
     if data is None or len(data) < 32:
         raise WireError("transaction: %s bytes are no TxnHeader" % (None if data is None else len(data)))
-    session, cxid, zxid, time_ms, type_ = struct.unpack_from(">qiqqi", data)
+    session, cxid, zxid, time_ms, type_ = _TXN_HEADER.unpack_from(data)
     return Txn(zxid, session, cxid, time_ms, type_, data[32:])
 
 

@@ -43,10 +43,10 @@ class Ensemble:
         self.observer = Observer(self.record, roles, [], _Quiet())  # type: ignore[arg-type]
         self.knobs = knobs
         hand_over = self.world.network.hand_over
+        hosts_of = {path: hosts for hosts, path in self.world.network.paths.items()}
 
         def watched(pipe: Pipe, message: Any) -> None:
-            ends = [process.host.name if process else "?" for process in pipe.link.procs]
-            self.delivered.append((self.world.now, ends[pipe.end], ends[1 - pipe.end], message))
+            self.delivered.append((self.world.now, *hosts_of[pipe.path], message))
             hand_over(pipe, message)
 
         self.world.network.hand_over = watched  # type: ignore[method-assign]
@@ -69,13 +69,10 @@ class Ensemble:
 
     def connection(self, a: str, b: str, port: str = "quorum") -> tuple[SimulatedLink, Pipe]:
         """The open connection between two hosts, and its direction from `a` to `b`."""
-        for process in (self.process(a), self.process(b)):
-            for link, end in process.links.items():
-                other = link.procs[1 - end]
-                if link.port == port and link.up and not link.dead and other is not None:
-                    names = (process.host.name, other.host.name)
-                    if names in ((a, b), (b, a)):
-                        return link, link.pipes[end if names == (a, b) else 1 - end]
+        for pipe in self.process(a).pipes:
+            link = pipe.link
+            if link.port == port and link.up and not link.dead and pipe.other.process is self.process(b):
+                return link, pipe
         raise AssertionError(f"no connection between {a} and {b}")
 
     def run(self, seconds: float) -> None:

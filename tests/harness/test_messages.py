@@ -32,7 +32,7 @@ class Carried:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.arrived: Truth = Counter()
         self.lines: Counter[int] = Counter()
-        self.sent: dict[Pipe, list[int]] = {}
+        self.sent: dict[Pipe, list[tuple[str, int]]] = {}
         write, send, step = Journal._write, Network.send, World.step
 
         def counting_write(journal: Journal, body: Any) -> None:
@@ -40,19 +40,16 @@ class Carried:
             write(journal, body)
 
         def noting_send(network: Network, pipe: Pipe, message: Any) -> None:
-            sender = pipe.link.procs[pipe.end]
-            assert sender is not None
-            self.sent.setdefault(pipe, []).append(self.lines[id(sender.host.journal)])
+            sender = next(network.world.hosts[a] for (a, _), path in network.paths.items() if path is pipe.path)
+            self.sent.setdefault(pipe, []).append((sender.name, self.lines[id(sender.journal)]))
             send(network, pipe, message)
 
         def noting_step(world: World, process: Any, event: Any) -> None:
             pipe = process.conns.get(event.conn) if isinstance(event, Received) else None
             if pipe is not None and isinstance(event, Received):
-                came = pipe.link.pipes[1 - pipe.end]
-                sender = pipe.link.procs[1 - pipe.end]
                 line = self.lines[id(process.host.journal)] + 1
                 said = describe.message(event.message)
-                self.arrived[sender.host.name, self.sent[came].pop(0), process.host.name, line, said] += 1
+                self.arrived[*self.sent[pipe.other].pop(0), process.host.name, line, said] += 1
             step(world, process, event)
 
         monkeypatch.setattr(Journal, "_write", counting_write)

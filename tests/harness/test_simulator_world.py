@@ -183,8 +183,8 @@ def test_a_dial_that_is_answered_by_a_server_that_dies_at_once_is_lost() -> None
     process = ensemble.process("n1")
     dial = Dial(process.server.new_conn(), ELECTION, 2, ("10.0.0.2", 3888), 900)
     network.dial(process, dial)
-    link = next(reversed(process.links))
-    ensemble.until(lambda: link.procs[1] is not None)
+    link = next(reversed(process.pipes)).link
+    ensemble.until(lambda: link.acceptor.open)
     assert not link.up
     ensemble.world.kill(ensemble.process("n2"))
     ensemble.run(0.1)
