@@ -25,8 +25,8 @@ from harness.cli.options import RESULTS, dask_workers
 from harness.explore import workers
 from harness.explore.ensemble import Ensembles, ExplorationBounds
 from harness.explore.retelling import NAME, Retelling, keep
-from harness.explore.search import CONVERGENCE_MS, Exploration, Place
-from harness.explore.shard import NEVER_MS
+from harness.explore.search import Exploration, Place
+from harness.explore.waiting import CONVERGENCE_MS, NEVER_MS
 from harness.results import exits
 from harness.results import folder as folders
 from harness.runs import signals
@@ -319,7 +319,7 @@ def _in_words(result: dict[str, Any]) -> list[str]:
         elif result["valid"] == "unknown":
             first.append("Unknown: a majority may stay without a leader, but the checkers do not say so.")
         else:
-            first.append(f"Once nothing more goes wrong, a majority has a leader within {longest_s:.1f} s.")
+            first.append(f"Once nothing more goes wrong, a majority follows one leader within {longest_s:.1f} s.")
     else:
         first = [f"Incomplete: {result['stopped']}. Bounds: {within}. Explored so far: {orders}."]
         if result["lost"]:

@@ -54,7 +54,7 @@ from harness.explore.local import (
     LocalStep,
     LocalSteps,
 )
-from harness.explore.numbering import MS
+from harness.explore.numbering import MS, PAST
 from harness.simulator.run import address_of
 from harness.simulator.simulated_run import SimulatorSettings
 from node.config import Config, Member
@@ -108,6 +108,7 @@ Due = tuple[Callable[[State, int, Any], Way], int, Any, int, int]
 state, the servers that take part, as bits, and the event's `bit`, or 0 if it is never asleep."""
 
 ARRIVAL, ENDING, TIMEOUT = range(3)
+USUAL = -1
 
 
 def bit(sid: int, kind: int, which: int) -> int:
@@ -181,7 +182,7 @@ class Ensembles:
         return leader > 0 and all(self.local[number].leader == leader for number in state[0])
 
     def lacks_leader(self, state: State) -> bool:
-        """Whether a majority is up and can talk, and no leader serves with a majority."""
+        """Whether a majority is up and can talk, and not all of it serves under one of its own (`convergence`)."""
         return _lacks_leader(tuple([self.local[number].leader for number in state[0]]), state[2][DIVIDED])
 
     # ---- what can happen next --------------------------------------------------------------------------------------
@@ -190,14 +191,23 @@ class Ensembles:
         """All of them; the usual one comes first."""
         return [*self.in_order(state)[0], *self.reordered(state, 0)]
 
+    def way(self, state: State, choice: int) -> Way:
+        """`choice` is a place in `ways`, or `USUAL`."""
+        return self.usual(state) if choice == USUAL else self.ways(state)[choice]
+
+    def usual(self, state: State) -> Way:
+        """The usual way, even if it leads out of the bounds.  Some server has to be up."""
+        way = self._usual(state, self._due(state))[0]
+        self._deaths = []
+        return way
+
+    def _usual(self, state: State, due: list[Due]) -> list[Way]:
+        return [due[0][0](state, due[0][1], due[0][2])] if due else self._later(state)
+
     def in_order(self, state: State) -> tuple[list[Way], bool]:
         """The ways that take no reordering, the usual one first; and whether there may be others."""
         due = self._due(state)
-        if due:
-            happen, at, what, _, _ = due[0]
-            ways = [happen(state, at, what)]
-        else:
-            ways = self._later(state)
+        ways = self._usual(state, due)
         if ways:
             ways[0].usual = True
         ways += [*self._faults(state), *(() if due else self._recoveries(state))]
@@ -313,9 +323,9 @@ class Ensembles:
         servers, links, rest = state
         dues = [due for number in servers for due, _ in self.local[number].timers]
         dues += [due for link in links for due in link[8:] if due > 0 and self._is_cut(rest[DIVIDED], link)]
-        if not dues:
+        if all(self.local[number].server is None for number in servers):
             return []
-        passed = min(dues)
+        passed = min(dues, default=PAST)  # time passes for servers that wait without a deadline, too
         step = self.steps.step
         servers = tuple([self._aged(step, number, passed) for number in servers])
         links = tuple(
@@ -451,8 +461,11 @@ class Ensembles:
 def _lacks_leader(leaders: tuple[int, ...], cut: int) -> bool:
     """Its arguments have few values: mostly all servers have the same leader, or none."""
     quorum = len(leaders) // 2 + 1
-    sides = [[of for sid, of in enumerate(leaders, 1) if of != DOWN and cut >> sid & 1 == side] for side in (0, 1)]
-    return any(len(side) >= quorum and all(side.count(of) < quorum for of in side if of) for side in sides)
+    for side in (0, 1):
+        up = {sid: of for sid, of in enumerate(leaders, 1) if of != DOWN and cut >> sid & 1 == side}
+        if len(up) >= quorum:
+            return not any(set(up.values()) == {sid} for sid in up)
+    return False
 
 
 def _close(link: list[Any], end: int, how: int) -> bool:

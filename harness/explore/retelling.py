@@ -85,7 +85,7 @@ class Retelling:
         for sid in self.servers:
             self._act(sid, (START,), -1)
         for choice in choices:
-            way = self.ensembles.ways(way.state)[choice]
+            way = self.ensembles.way(way.state, choice)
             for sid, event, performed in way.acts:
                 if sid:
                     self._act(sid, event, performed)

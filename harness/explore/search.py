@@ -7,7 +7,8 @@ with one reordering, with two ...; and when no state is left, for every order.
 1.  Shards hold the states (`harness.explore.shard`).  The search goes in rounds: each shard looks at some states, and
     then gets those that the others reached for it.  No count depends on the number of shards.
 2.  From each state in which a majority lacks a leader, the usual ways lead on to one.  How long that takes is worked
-    out whenever a number of reorderings is done.
+    out whenever a number of reorderings is done.  A server that waits for minutes makes new states all that time, so a
+    few states are also followed on the way there.
 3.  What looks wrong is given to `confirm`, which judges the run.  If no promise is broken, the search goes on.
 4.  `save` writes all that the search knows, and `load` goes on with it, on any number of shards.  Python's pickle does
     both: load only your own.
@@ -27,23 +28,21 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from harness import HarnessError, UsageError
-from harness.explore.ensemble import Ensembles, State
-from harness.explore.shard import NEVER_MS, SHARED, Holding, Mail, Shard, Suspicion, memory, passed_ms, version
+from harness.explore.ensemble import USUAL, Ensembles, State
+from harness.explore.shard import ASKED_MAX, SHARED, Holding, Mail, Shard, Suspicion, memory, version
+from harness.explore.waiting import CONVERGENCE_MS, NEVER_MS, STEPS_MAX, follow
 from harness.explore.workers import Shards, in_this_process
 from harness.results import files
 
 ROUND = 1_000
 """Maximum number of states that a shard looks at in one round.  Between rounds the search can be stopped."""
-_STEPS_MAX = 1 << 14
-"""Usual steps after which a leader that has not come never does."""
+_SAMPLED_EVERY = 64
+"""Steps of depth between two samples of waits for a leader."""
 _CRC_RESIDUE = 0x2144DF1C
 """The CRC-32 of any bytes that end with their own CRC-32, as a saved exploration does."""
 
-CONVERGENCE_MS = 9_000
-"""The bound of the promise `convergence`, with the settings of `harness.explore.ensemble`."""
-
 Confirm = Callable[[list[int]], bool]
-"""Is given the choices of a way that looks wrong, as places in `Ensembles.ways`; says whether it broke a promise."""
+"""Is given the choices of a way that looks wrong, for `Ensembles.way`; says whether it broke a promise."""
 Place = Callable[[Ensembles], Shards]
 """Makes the shards: see `harness.explore.workers`."""
 
@@ -134,8 +133,11 @@ class Exploration:
                 self._count(self._shards.all(Shard.go_on_with, "next"))
                 self.depth += 1
                 self.deepest = max(self.deepest, self.depth)
+                if self.depth % _SAMPLED_EVERY == 0:
+                    self._sample_waits(confirm)
             else:
                 self._look_for_leaders(confirm)
+                self._count(self._shards.all(Shard.holding, None))
                 self.explored = self.reorderings - (self.found is not None)
                 if self.explored == len(self.growth):
                     took = round(self.seconds, 2), self.memory >> 20
@@ -174,28 +176,29 @@ class Exploration:
         """Finds the new state from which a majority waits longest for a leader.  A wait that is too long is judged."""
         longest_ms, slowest = self._slowest()
         self.longest_ms = max(self.longest_ms, longest_ms)
-        if longest_ms <= CONVERGENCE_MS:
-            return
-        (choices, state), waited_ms = self._way_to(Suspicion(slowest)), 0
-        while waited_ms <= CONVERGENCE_MS + 3_000 and len(choices) < _STEPS_MAX and self.ensembles.lacks_leader(state):
-            ways, _ = self.ensembles.in_order(state)
-            if not (ways and ways[0].usual):  # it leads out of the bounds
-                break
-            choices.append(0)
-            waited_ms += passed_ms(ways[0])
-            state = ways[0].state
-        self._judge(choices, confirm)
+        if longest_ms > CONVERGENCE_MS:
+            self._judge_wait(slowest, confirm)
+
+    def _sample_waits(self, confirm: Confirm) -> None:
+        for endless in self._shards.all(Shard.sample, None):
+            if endless is not None and self.found is None:
+                self.longest_ms = NEVER_MS
+                self._judge_wait(endless, confirm)
+
+    def _judge_wait(self, fingerprint: int, confirm: Confirm) -> None:
+        choices, state = self._way_to(Suspicion(fingerprint))
+        self._judge(choices + [USUAL] * follow(self.ensembles, state)[1], confirm)
 
     def _slowest(self) -> tuple[int, int]:
         """Of the states whose wait for a leader was not known: the longest wait, in ms, and its state."""
         shards, longest = self._shards, (0, 0)
-        for _ in range(_STEPS_MAX.bit_length()):
-            answers = shards.each(Shard.answer, _delivered(shards.all(Shard.ask, None)))
-            jumped = shards.each(Shard.jump, _delivered(answers))
-            longest = max(longest, *[(wait_ms, state) for wait_ms, state, _ in jumped])
-            if not any(unknown for _, _, unknown in jumped):
-                return longest
-        return NEVER_MS, next(state for state in shards.all(Shard.give_up, None) if state is not None)
+        for _ in range(STEPS_MAX.bit_length() + 1):
+            unknown = max(shards.all(Shard.begin_pass, None))
+            for _ in range(0, unknown, ASKED_MAX):
+                answers = shards.each(Shard.answer, _delivered(shards.all(Shard.ask, None)))
+                longest = max(longest, *shards.each(Shard.jump, _delivered(answers)))
+        endless = [state for state in shards.all(Shard.give_up, None) if state is not None]
+        return (NEVER_MS, endless[0]) if endless else longest
 
     def _way_to(self, suspicion: Suspicion) -> tuple[list[int], State]:
         """The choices that lead there from the first state, and the state that they end in."""

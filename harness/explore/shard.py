@@ -8,8 +8,8 @@ search (`harness.explore.search`) delivers it before the next round.
     bounded by reorderings never works out what lies beyond its bound.
 2.  For each state the shard keeps the fingerprint of the state before it.  That is the way back.
 3.  Every shard knows all states and steps of single servers.  What one works out, the others get with its mail.
-4.  How long a majority waits for a leader follows from the usual ways, which lead from shard to shard.  Each round of
-    `ask`, `answer` and `jump` doubles the number of steps that are added up (pointer jumping).
+4.  How long a majority waits for a leader follows from the usual ways, which lead from shard to shard.  Each pass of
+    `ask`, `answer` and `jump` over the waits doubles the number of steps that are added up (pointer jumping).
 """
 
 from __future__ import annotations
@@ -22,18 +22,19 @@ import sys
 import time
 from collections.abc import Iterator
 from functools import cache
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from harness.explore.ensemble import SETTINGS, Ensembles, State, Way
-from harness.explore.local import LATER
-from harness.explore.numbering import MS
 from harness.explore.queue import IN_MEMORY, StateQueue
+from harness.explore.waiting import NEVER_MS, follow, passed_ms
 from node.agent.agent import code_version
 
-NEVER_MS = 1 << 32
-"""The wait for a leader that does not come."""
+ASKED_MAX = 20_000
+"""Maximum number of waits that a shard asks about at once.  All at once took a third of all memory."""
+SAMPLE = 10
+"""Number of states that `sample` follows."""
 
 Mail = list[bytes]
 """A packet for each shard, or from each."""
@@ -84,12 +85,14 @@ class Shard:
         """For each state that was seen, the one before it.  The first state is its own."""
         self.waits_ms: dict[int, int] = {}
         """How long a majority waits for a leader from a state on, if that is known and more than 0."""
-        self.usual: dict[int, tuple[int, int]] = {}
-        """Where it is not known yet: a state that the usual ways lead to, and the ms that pass until then."""
+        self.usual: dict[int, tuple[int | None, int]] = {}
+        """Where it is not counted yet: a state that the usual ways lead to (None: a leader), and the ms until then."""
         self.asleep: dict[int, int] = {}
         """For each state that a reordering reached, and that was not looked at yet: the events that are asleep."""
         self.now, self.next, self.later = StateQueue(), StateQueue(), StateQueue()
         """States to be looked at now, one step on, and for their reorderings."""
+        self._unasked: list[int] = []
+        """The states of `usual` that this pass has not got to yet."""
         self._pieces: Iterator[Piece] = iter(())
         self._clock_s = time.process_time()
 
@@ -141,8 +144,12 @@ class Shard:
         ways, more = self.ensembles.in_order(state)
         if more:
             self.later.append((fingerprint, asleep, state))
-        if ways and ways[0].usual and self.ensembles.lacks_leader(state):
+        if not self.ensembles.lacks_leader(state):
+            return ways
+        if ways and ways[0].usual:
             self.usual[fingerprint] = (hash(ways[0].state), passed_ms(ways[0]))
+        else:  # it leads out of the bounds
+            self.usual[fingerprint] = (None, follow(self.ensembles, state)[0])
         return ways
 
     def _reach(self, reached: list[tuple[int, int, int | None, State]]) -> None:
@@ -192,11 +199,24 @@ class Shard:
 
     # ---- how long it takes to a leader -----------------------------------------------------------------------------
 
+    def sample(self, _: None) -> int | None:
+        """One of the next few states from which no leader comes, if there is one."""
+        for fingerprint, _asleep, state in islice(chain.from_iterable(self.now.pieces()), SAMPLE):
+            if follow(self.ensembles, state)[0] == NEVER_MS:
+                return fingerprint
+        return None
+
+    def begin_pass(self, _: None) -> int:
+        """Returns the number of waits that are not known."""
+        self._unasked = [*self.usual]
+        return len(self._unasked)
+
     def ask(self, _: None) -> Mail:
-        """Asks the owners of the states that `usual` leads to how it goes on from there."""
+        """Asks the owners of the states that `usual` leads to how it goes on from there, the deepest states first."""
         asked: list[set[int]] = [set() for _ in range(self.count)]
-        for to, _ms in self.usual.values():
-            asked[to % self.count].add(to)
+        for state in self._unasked[-ASKED_MAX:]:
+            if (to := self.usual[state][0]) is not None:
+                asked[to % self.count].add(to)
         return [marshal.dumps([*packet]) for packet in asked]
 
     def answer(self, mail: Mail) -> Mail:
@@ -209,19 +229,22 @@ class Shard:
             for packet in mail
         ]
 
-    def jump(self, mail: Mail) -> tuple[int, int, int]:
-        """Returns the longest wait that is known now, in ms, its state, and the number of waits that are not."""
-        answers, usual, longest = [marshal.loads(packet) for packet in mail], {}, (0, 0)
-        for state, (to, so_far_ms) in self.usual.items():
-            further, more_ms = answers[to % self.count][to]
+    def jump(self, mail: Mail) -> tuple[int, int]:
+        """Returns the longest wait that has become known, in ms, and its state."""
+        answers, usual, longest = [marshal.loads(packet) for packet in mail], self.usual, (0, 0)
+        for state in self._unasked[-ASKED_MAX:]:
+            to, so_far_ms = usual[state]
+            further, more_ms = (None, 0) if to is None else answers[to % self.count][to]
             wait_ms = min(so_far_ms + more_ms, NEVER_MS)
             if further is not None:
                 usual[state] = (further, wait_ms)
-            elif wait_ms:
+                continue
+            del usual[state]
+            if wait_ms:
                 self.waits_ms[state] = wait_ms
                 longest = max(longest, (wait_ms, state))
-        self.usual = usual
-        return *longest, len(usual)
+        del self._unasked[-ASKED_MAX:]
+        return longest
 
     def give_up(self, _: None) -> int | None:
         """The waits that are still not known never end.  Returns the state of one of them, if there is one."""
@@ -270,11 +293,6 @@ def version() -> str:
     for source in sorted(Path(__file__).parent.glob("*.py")):
         made_of.update(source.read_bytes())
     return made_of.hexdigest()[:16]
-
-
-def passed_ms(way: Way) -> int:
-    """How much time passes on a way."""
-    return sum([event[1] // MS for _, event, _ in way.acts if event[0] == LATER])
 
 
 def memory() -> int:

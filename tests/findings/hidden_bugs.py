@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from harness.explore.ensemble import Ensembles, ExplorationBounds
 from harness.explore.retelling import Retelling
-from harness.explore.search import CONVERGENCE_MS, Exploration
+from harness.explore.search import Exploration
+from harness.explore.waiting import CONVERGENCE_MS
 from node.protocol.messages import Notification
 from node.protocol.server import Server
 from node.protocol.votes import Vote

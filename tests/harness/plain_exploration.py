@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from harness.explore.ensemble import Ensembles, ExplorationBounds, State, Way
 from harness.explore.search import Exploration
-from harness.explore.shard import NEVER_MS, passed_ms
+from harness.explore.waiting import NEVER_MS, passed_ms
 from node import bugs
 from node.protocol.server import Server
 

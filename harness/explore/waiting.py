@@ -1,0 +1,39 @@
+"""How long a majority waits for a leader, once nothing more goes wrong.
+
+The model.  From a state, the usual ways lead on (`Ensembles.usual`): no fault begins, none ends, and nothing is late.
+The wait ends when all servers of the majority serve under one of them, as the promise `convergence` has it.
+
+The bounds of an exploration do not end a wait.  Servers that elect a dead leader again and again leave the bound on
+rounds after 7.7 s, and would look as if they had a leader in time.  So a wait is followed beyond the bounds.
+"""
+
+from __future__ import annotations
+
+from harness.explore.ensemble import Ensembles, State, Way
+from harness.explore.local import LATER
+from harness.explore.numbering import MS
+
+CONVERGENCE_MS = 9_000
+"""The bound of the promise `convergence`, with the settings of `harness.explore.ensemble`."""
+FOLLOWED_MS = CONVERGENCE_MS + 3_000
+"""How long a wait is followed: enough for the checkers to see that it is too long."""
+NEVER_MS = 1 << 32
+"""The wait for a leader that does not come."""
+STEPS_MAX = 1 << 14
+"""Usual steps after which a leader that has not come never does."""
+
+
+def passed_ms(way: Way) -> int:
+    """How much time passes on a way."""
+    return sum([event[1] // MS for _, event, _ in way.acts if event[0] == LATER])
+
+
+def follow(ensembles: Ensembles, state: State) -> tuple[int, int]:
+    """The wait from this state in ms, or `NEVER_MS`; and the number of usual steps that show it."""
+    wait_ms = steps = 0
+    while ensembles.lacks_leader(state):
+        if wait_ms > FOLLOWED_MS or steps == STEPS_MAX:
+            return NEVER_MS, steps
+        way = ensembles.usual(state)
+        state, wait_ms, steps = way.state, wait_ms + passed_ms(way), steps + 1
+    return wait_ms, steps
