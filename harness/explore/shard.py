@@ -33,7 +33,7 @@ from node.agent.agent import code_version
 
 ASKED_MAX = 20_000
 """Maximum number of waits that a shard asks about at once.  All at once took a third of all memory."""
-SAMPLE = 10
+SAMPLE = 200
 """Number of states that `sample` follows."""
 
 Mail = list[bytes]

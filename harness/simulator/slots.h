@@ -1,4 +1,4 @@
-/* Lets compiled code read the fields of ops and states as fast as Python's own interpreter does.
+/* Two short cuts for compiled code: to read the fields of ops and states, and to make named tuples.
  *
  * mypyc knows the layout of its own classes alone.  A field of a msgspec Struct it looks up by name each time, which
  * took a sixth of `onethrone check`.  Here each place in the code remembers where it found its field, for as long as

@@ -119,7 +119,9 @@ NO_FAULT = ExplorationBounds(epochs=2)
 WITHIN_REACH = (
     *("half-quorum", "promises-not-awaited", "sync-commits-lost", "proposed-before-stored", "forgets-epoch"),
     *("accepted-epoch-in-memory", "promise-given-up", "promise-after-answer", "current-epoch-in-memory"),
-    *("epoch-from-own-log", "epoch-granted-again", "own-vote-not-counted"),
+    *("epoch-from-own-log", "epoch-granted-again", "own-vote-not-counted", "votes-for-the-dead"),
+    *("connects-for-ever", "election-vote-not-updated", "leader-silence-ignored", "outstanding-not-forwarded"),
+    *("proposals-lost-in-sync", "last-message-not-resent"),
 )
 COMPARED = [
     ("", NO_FAULT, 5),

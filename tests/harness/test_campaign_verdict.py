@@ -70,6 +70,15 @@ def test_invalid_beats_unknown_beats_valid_and_what_the_campaign_cut_counts_agai
     assert verdict(CANARY, PASSED, over("interrupted")).valid == "unknown"
 
 
+def test_a_batch_that_was_begun_and_not_counted_may_hold_a_violation_so_the_campaign_is_unknown() -> None:
+    batch = msgspec.structs.replace(run_of(7), kind="simulate")
+    planned: Entries = [("plan", {"job": msgspec.to_builtins(batch)})]
+    assert verdict(CANARY, PASSED, planned, over()).valid is True
+    begun = verdict(CANARY, PASSED, planned, [("begin", {"id": batch.id})], over())
+    assert begun.valid == "unknown"
+    assert "1 batch was begun and not counted" in begun.sentence
+
+
 def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came() -> None:
     def broke(number: int, promise: str, times: int) -> Entries:
         failure = Failure(Signature(promise, "shape", "onethrone"), "message", number, 1.0)

@@ -13,11 +13,12 @@ import pytest
 
 from harness import HarnessError
 from harness.cli.onethrone import main
-from harness.explore import ensemble, local
+from harness.explore import ensemble, local, shard
 from harness.explore.ensemble import Due, Ensembles, ExplorationBounds, State, Way
 from harness.explore.local import forget
 from harness.explore.retelling import Retelling
 from harness.explore.search import Exploration
+from node import bugs
 from node.protocol.events import Accepted, Effect, Event
 from node.protocol.server import Server
 from tests.harness import plain_exploration as plain
@@ -49,6 +50,17 @@ def test_two_servers_elect_a_leader_in_every_order_of_events(
     assert result["settled"] > 1, "there are several ends, and an exploration without one proves nothing"
     assert 0 < result["longest_without_leader_s"] < 9
     assert list(tmp_path.iterdir()) == [], "nothing is kept where nothing was found"
+
+
+def test_growth_has_the_figures_of_the_search_that_ends_at_each_number_of_reorderings() -> None:
+    whole = of(TWO)
+    whole.run(lambda way: False, lambda: True, 2)
+    for limit in range(3):
+        part = of(TWO)
+        part.run(lambda way: False, lambda: True, limit)
+        assert whole.growth[limit][:3] == (limit, part.states, part.transitions)
+    part.run(lambda way: False, lambda: True, 2)
+    assert len(part.growth) == 3, "a search that is continued without more to do adds nothing"
 
 
 def test_servers_that_are_all_down_start_again() -> None:
@@ -180,6 +192,8 @@ def test_a_sleep_set_that_leaves_out_too_much_is_noticed(
         ("forgets-epoch", "epochs", ("--crashes", 1)),
         ("sync-commits-lost", "durability", ("--writes", 1)),
         ("own-vote-not-counted", "convergence", ("--servers", 2)),
+        ("election-vote-not-updated", "convergence", ("--crashes", 1)),  # two have a leader, the third never joins
+        ("connects-for-ever", "convergence", ("--crashes", 1)),  # the usual order alone would take hours
     ],
 )
 def test_a_planted_bug_ends_as_an_ordinary_run_that_can_be_replayed(
@@ -195,6 +209,27 @@ def test_a_planted_bug_ends_as_an_ordinary_run_that_can_be_replayed(
         with pytest.raises(SystemExit) as ended:
             main([command, str(run)])
         assert ended.value.code == (1 if command == "check" else 0), capsys.readouterr()
+
+
+class WaitsWithoutDeadline(Server):
+    def set_timer(self, name: str, due: int | None) -> None:
+        pass
+
+
+@pytest.mark.parametrize(
+    ("core", "bounds"),
+    [(bugs.load("votes-for-the-dead"), ExplorationBounds(crashes=1, epochs=2)), (WaitsWithoutDeadline, TWO)],
+    ids=["rounds go beyond the bounds", "no timer is left"],
+)
+def test_a_wait_for_a_leader_does_not_end_where_the_ways_end(
+    core: type[Server], bounds: ExplorationBounds, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shard, "SAMPLE", 0)
+    exploration = Exploration(Ensembles(bounds, core))
+    exploration.ensembles.rounds = 2  # fewer states
+    exploration.run(lambda way: Retelling(exploration.ensembles, None).retell(way).valid is False, lambda: True, 0)
+    assert exploration.found is not None
+    assert list(Retelling(exploration.ensembles, None).retell(exploration.found).broken) == ["convergence"]
 
 
 class Raises(Server):

@@ -66,6 +66,14 @@ def test_no_figure_depends_on_the_number_of_shards(place: Place, alone: tuple[in
     assert workers_of(os.getpid()) == []
 
 
+def test_no_figure_depends_on_how_many_waits_are_asked_about_at_once(
+    alone: tuple[int, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("search", "shard"):
+        monkeypatch.setattr(f"harness.explore.{module}.ASKED_MAX", 7)
+    assert explored(here(3)) == alone
+
+
 def test_a_worker_that_dies_in_the_middle_of_an_answer_is_lost_at_once() -> None:
     shards = workers.in_processes(plain.of(BOUNDS), 1)
     with contextlib.closing(shards):

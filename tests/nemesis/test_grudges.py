@@ -84,6 +84,18 @@ def test_every_shape_is_a_function_of_its_arguments_and_nobody_drops_itself(
     assert nx.number_of_selfloops(first) == 0
 
 
+@given(SERVERS, SEEDS, st.sampled_from(sorted(grudges.SHAPES)), st.data())
+def test_links_are_the_shape_as_plain_data_whatever_became_of_the_last_answer(
+    servers: list[str], seed: int, name: str, data: st.DataObject
+) -> None:
+    chosen = data.draw(st.lists(st.sampled_from(servers), min_size=1, max_size=len(servers), unique=True))
+    for _ in range(2):
+        links = grudges.links(name, tuple(servers), tuple(chosen), random.Random(seed))
+        assert links == grudges.to_dict(grudges.SHAPES[name](servers, chosen, random.Random(seed)))
+        for drops in links.values():
+            drops.clear()
+
+
 @given(SERVERS, st.data())
 def test_to_dict_and_from_dict_are_inverse_and_invert_twice_is_nothing(servers: list[str], data: st.DataObject) -> None:
     pairs = [(a, b) for a in servers for b in servers if a != b]
