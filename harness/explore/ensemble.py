@@ -39,7 +39,6 @@ from harness.explore.local import (
     CUT,
     DIAL,
     DIES,
-    DOWN,
     ESTABLISHED,
     GONE,
     HEAL,
@@ -183,7 +182,7 @@ class Ensembles:
 
     def lacks_leader(self, state: State) -> bool:
         """Whether a majority is up and can talk, and not all of it serves under one of its own (`convergence`)."""
-        return _lacks_leader(tuple([self.local[number].leader for number in state[0]]), state[2][DIVIDED])
+        return _lacks_leader(tuple([self.local[number].serves for number in state[0]]), state[2][DIVIDED])
 
     # ---- what can happen next --------------------------------------------------------------------------------------
 
@@ -458,13 +457,13 @@ class Ensembles:
 
 
 @lru_cache(10_000)
-def _lacks_leader(leaders: tuple[int, ...], cut: int) -> bool:
+def _lacks_leader(leaders: tuple[tuple[int, int] | None, ...], cut: int) -> bool:
     """Its arguments have few values: mostly all servers have the same leader, or none."""
     quorum = len(leaders) // 2 + 1
     for side in (0, 1):
-        up = {sid: of for sid, of in enumerate(leaders, 1) if of != DOWN and cut >> sid & 1 == side}
+        up = {sid: of for sid, of in enumerate(leaders, 1) if of and cut >> sid & 1 == side}
         if len(up) >= quorum:
-            return not any(set(up.values()) == {sid} for sid in up)
+            return len(set(up.values())) > 1 or min(up.values())[0] not in up
     return False
 
 

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from harness.explore.numbering import CONN, NOW, key, number_of, renumbered
 from node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
 from node.config import Config
-from node.protocol.core import BROADCAST, DISCOVERY, SYNCHRONIZATION
+from node.protocol.core import BROADCAST, DISCOVERY
 from node.protocol.events import (
     Accepted,
     ClientRequest,
@@ -79,8 +79,8 @@ class Promised(NamedTuple):
 class LocalState:
     """A state of one server; `server` is None while it is down.  `wrong` is what it died of, or died with."""
 
-    __slots__ = ("conns", "disk", "due", "epoch", "holds", "leader", "round", "said", "server", "sid", "timers",
-                 "wrong")  # fmt: skip
+    __slots__ = ("conns", "disk", "due", "epoch", "holds", "leader", "round", "said", "server", "serves", "sid",
+                 "timers", "wrong")  # fmt: skip
 
     def __init__(
         self, sid: int, server: Server | None, disk: Disk, conns: tuple[Connection, ...], said: Promised, wrong: str
@@ -96,12 +96,15 @@ class LocalState:
         """When each is due, in nanoseconds from now, and its name."""
         self.leader = DOWN
         """Whom it serves under; 0 if it runs and serves nobody."""
+        self.serves: tuple[int, int] | None = None
+        """That leader and its epoch, as it reported them last; (0, 0) if there is none, and None while it is down."""
         self.round = 0
         self.holds: frozenset[int] = frozenset()
         """The values that its clients can read."""
         if server is not None:
             self.timers = tuple(sorted((due - NOW, name) for name, due in server.timers.items()))
             self.leader = server.vote.leader if server.phase == BROADCAST else 0
+            self.serves = _serves(server.reported)
             self.round = server.round
             self.holds = frozenset(int(path[1:]) for path in server.database.nodes if path != "/")
         self.due = tuple([name for when, name in self.timers if when <= 0])
@@ -197,14 +200,15 @@ class LocalSteps:
         noticed: list[tuple[Any, ...]] = []
         dead = [self._dead(state.sid, disk, said, wrong)]
         up_to = [0]
+        reported = state.server.reported if state.server else {}
         for effect in effects:
             seen: tuple[Any, ...] | None = None
             if isinstance(effect, Report):
-                wrong = wrong or suspicion(said, effect, server)
-                said = said_in(effect, said)
                 value = effect.value
-                if value["established"] and value["phase"] == SYNCHRONIZATION:
+                wrong = wrong or suspicion(said, effect, server) or unproven(reported, value)
+                if value["established"] and not _leads_the_same(reported, value):
                     seen = (ESTABLISHED, value["epoch"])
+                said, reported = said_in(effect, said), value
             elif isinstance(effect, STORAGE_EFFECTS):
                 disk = disk.copy()
                 disk.perform(effect)
@@ -342,6 +346,28 @@ def said_in(report: Report, before: Promised) -> Promised:
     granted = report.granted
     vote = before.granted if granted is None else (granted["epoch"], granted["to"])
     return Promised(report.value["accepted_epoch"], report.value["current_epoch"], vote)
+
+
+def _serves(reported: Mapping[str, Any]) -> tuple[int, int]:
+    serving = reported.get("phase") == BROADCAST and (reported["role"] != "LEADING" or reported["established"])
+    return (reported["leader"], reported["epoch"]) if serving else (0, 0)
+
+
+def _leads_the_same(before: Mapping[str, Any], value: Mapping[str, Any]) -> bool:
+    return bool(before.get("established")) and before["epoch"] == value["epoch"]
+
+
+def unproven(before: Mapping[str, Any], value: Mapping[str, Any]) -> str:
+    """What a leader's report does not show, though the step that it reports needs a quorum."""
+    if value["role"] != "LEADING":
+        return ""
+    needed = {
+        "votes": before.get("role") != "LEADING",
+        "epoch_acks": value["established"] and not _leads_the_same(before, value),
+        "newleader_acks": value["phase"] == BROADCAST and before.get("phase") != BROADCAST,
+    }
+    missing = [kind for kind, needs in needed.items() if needs and kind not in value["evidence"]]
+    return f"server {value['sid']} leads without {missing[0]}" if missing else ""
 
 
 def suspicion(before: Promised, report: Report, server: Server) -> str:

@@ -17,9 +17,10 @@ import msgspec
 
 from checker.verdict import Verdict
 from harness import HarnessError
-from harness.explore.ensemble import SETTINGS, Ensembles, State
+from harness.explore.ensemble import DIVIDED, SETTINGS, Ensembles, State, Way
 from harness.explore.local import ACCEPTED, CUT, DIAL, DIES, GONE, LATER, START, WRITE, LocalEvent, told_as
 from harness.explore.numbering import MS
+from harness.explore.waiting import STEPS_MAX
 from harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
 from harness.report import write_report
 from harness.results import verdict_file
@@ -85,15 +86,20 @@ class Retelling:
         for sid in self.servers:
             self._act(sid, (START,), -1)
         for choice in choices:
-            way = self.ensembles.way(way.state, choice)
-            for sid, event, performed in way.acts:
-                if sid:
-                    self._act(sid, event, performed)
-                else:
-                    self._world(event)
-            self._compare(way.state)
+            way = self._take(self.ensembles.way(way.state, choice))
+        if self.ensembles.bounds.writes:
+            self._read_all(way.state)
         self._end()
         return judge(self.record.ops)
+
+    def _take(self, way: Way) -> Way:
+        for sid, event, performed in way.acts:
+            if sid:
+                self._act(sid, event, performed)
+            else:
+                self._world(event)
+        self._compare(way.state)
+        return way
 
     # ---- the world -------------------------------------------------------------------------------------------------
 
@@ -225,16 +231,24 @@ class Retelling:
 
     # ---- the end ---------------------------------------------------------------------------------------------------
 
+    def _read_all(self, state: State) -> None:
+        """Clients read what the servers hold, if all of them serve.  A tick passes first, in the place of a sync."""
+        ensembles, until = self.ensembles, self.now + SETTINGS.tick_ms * MS
+        for _ in range(STEPS_MAX):
+            if state[2][DIVIDED] or not ensembles.agreed(state):
+                return
+            if self.now > until and not any(link[6] or link[7] for link in state[1]):
+                break
+            state = self._take(ensembles.usual(state)).state
+        self.record.note("controller", "info", "phase", {"phase": "end"})
+        for sid, told in self.servers.items():
+            values = ranges(sorted(ensembles.local[told.number].holds))
+            self.record.operation(_READERS + sid, "invoke", "read-all", None, told.name)
+            self.record.operation(_READERS + sid, "ok", "read-all", values, told.name)
+
     def _end(self) -> None:
-        """Clients read what they can, and the servers are stopped."""
+        """The servers are stopped."""
         note = self.record.note
-        if self.ensembles.bounds.writes:
-            note("controller", "info", "phase", {"phase": "end"})
-            for sid, told in self.servers.items():
-                if told.server is not None and told.server.serving:
-                    values = ranges(sorted(self.ensembles.local[told.number].holds))
-                    self.record.operation(_READERS + sid, "invoke", "read-all", None, told.name)
-                    self.record.operation(_READERS + sid, "ok", "read-all", values, told.name)
         for told in self.servers.values():
             if told.server is not None:
                 self._report(

@@ -160,7 +160,7 @@ class Exploration:
             self.beyond += one.beyond
             for suspicion in one.suspicions:
                 if self.found is None:
-                    self._judge(self._way_to(suspicion)[0], confirm)
+                    self._judge(self._way_to(suspicion)[0] + [USUAL] * suspicion.usual_steps, confirm)
 
     def _count(self, holdings: list[Holding]) -> None:
         self._held = Holding._make(map(sum, zip(*holdings, strict=True)))

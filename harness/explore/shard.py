@@ -28,7 +28,7 @@ from typing import Any, NamedTuple
 
 from harness.explore.ensemble import SETTINGS, Ensembles, State, Way
 from harness.explore.queue import IN_MEMORY, StateQueue
-from harness.explore.waiting import NEVER_MS, follow, passed_ms
+from harness.explore.waiting import NEVER_MS, follow, passed_ms, trouble_after
 from node.agent.agent import code_version
 
 ASKED_MAX = 20_000
@@ -50,6 +50,8 @@ class Suspicion(NamedTuple):
 
     state: int
     leads_to: int | None = None
+    usual_steps: int = 0
+    """It shows only after so many more."""
 
 
 class Looked(NamedTuple):
@@ -93,6 +95,8 @@ class Shard:
         """States to be looked at now, one step on, and for their reorderings."""
         self._unasked: list[int] = []
         """The states of `usual` that this pass has not got to yet."""
+        self._shared = [0] * len(ensembles.steps.tables)
+        """How many entries of each of the servers' tables the other shards have, too."""
         self._pieces: Iterator[Piece] = iter(())
         self._clock_s = time.process_time()
 
@@ -115,7 +119,7 @@ class Shard:
         """Looks at up to so many states of `now`: for their reorderings, or for their other ways."""
         count, reordering = task
         ensembles, shards = self.ensembles, self.count
-        sizes, beyond = [len(table) for table in ensembles.steps.tables], ensembles.beyond
+        beyond = ensembles.beyond
         reached: list[list[Any]] = [[] for _ in range(shards)]
         suspicions, settled = [], 0
         for fingerprint, asleep, state in self.now.take(count):
@@ -125,7 +129,10 @@ class Shard:
                 if ensembles.bounds.writes and ensembles.differ(state):
                     suspicions.append(Suspicion(fingerprint))
                 ways = self._in_order(fingerprint, state)
-                settled += not ways and ensembles.settled(state)
+                if not ways and ensembles.settled(state):
+                    settled += 1
+                    if steps := trouble_after(ensembles, state):
+                        suspicions.append(Suspicion(fingerprint, None, steps))
             for way in ways:
                 to = hash(way.state)
                 reached[to % shards].append((to, fingerprint, way.asleep if reordering else None, way.state))
@@ -135,7 +142,7 @@ class Shard:
         self._reach(reached[self.index])
         reached[self.index] = []
         mail = [marshal.dumps(packet) for packet in reached]
-        return Looked(mail, self._news(sizes), suspicions, transitions, settled, ensembles.beyond - beyond)
+        return Looked(mail, self._news(), suspicions, transitions, settled, ensembles.beyond - beyond)
 
     def _in_order(self, fingerprint: int, state: State) -> list[Way]:
         asleep = self.asleep.pop(fingerprint, 0)
@@ -164,14 +171,15 @@ class Shard:
             elif asleep and fingerprint in sleeping:  # it came with as many reorderings, so either reason holds
                 sleeping[fingerprint] |= asleep
 
-    def _news(self, sizes: list[int]) -> bytes:
-        """The entries of the servers' tables beyond these sizes, if there is a shard to send them to."""
-        tables = zip(self.ensembles.steps.tables, sizes, strict=True) if self.count > 1 else ()
+    def _news(self) -> bytes:
+        """The entries of the servers' tables that the other shards lack, if there are any others."""
+        tables = zip(self.ensembles.steps.tables, self._shared, strict=True) if self.count > 1 else ()
         return pickle.dumps([[*islice(reversed(table.items()), len(table) - size)] for table, size in tables])
 
     def _learn(self, news: list[list[Any]]) -> None:
         for table, entries in zip(self.ensembles.steps.tables, news, strict=False):
             table.update(entries)
+        self._shared = [len(table) for table in self.ensembles.steps.tables]
 
     def receive(self, delivery: tuple[Mail, list[bytes]]) -> Holding:
         """Takes the mail of a round, and the other shards' news."""

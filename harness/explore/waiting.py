@@ -5,6 +5,7 @@ The wait ends when all servers of the majority serve under one of them, as the p
 
 The bounds of an exploration do not end a wait.  Servers that elect a dead leader again and again leave the bound on
 rounds after 7.7 s, and would look as if they had a leader in time.  So a wait is followed beyond the bounds.
+Nor is all well for good when the search has nothing left to do in a state: `trouble_after` lets time pass there.
 """
 
 from __future__ import annotations
@@ -36,4 +37,23 @@ def follow(ensembles: Ensembles, state: State) -> tuple[int, int]:
             return NEVER_MS, steps
         way = ensembles.usual(state)
         state, wait_ms, steps = way.state, wait_ms + passed_ms(way), steps + 1
+        if way.wrong:  # a server that has failed is down, which would excuse the others
+            return NEVER_MS, steps
     return wait_ms, steps
+
+
+def trouble_after(ensembles: Ensembles, state: State) -> int:
+    """The number of usual steps after which a settled ensemble looks wrong; 0 if it comes round or stays well."""
+    seen, time_ms = {state}, 0
+    while time_ms <= FOLLOWED_MS and len(seen) < STEPS_MAX:
+        way = ensembles.usual(state)
+        state, time_ms = way.state, time_ms + passed_ms(way)
+        if way.wrong or ensembles.differ(state):
+            return len(seen)
+        wait_ms, steps = follow(ensembles, state)
+        if wait_ms > CONVERGENCE_MS:
+            return len(seen) + steps
+        if state in seen:
+            break
+        seen.add(state)
+    return 0

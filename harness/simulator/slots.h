@@ -70,7 +70,9 @@ call(Shape *shape, PyObject *callable, PyObject *const *arguments, size_t count,
     return made;
 }
 
-#ifndef Py_GIL_DISABLED
+#if PY_VERSION_HEX < 0x030E0000 /* from 3.14 on a tuple has a field for its hash, too */
 #define PyObject_Vectorcall(...) ({ static Shape shape; call(&shape, __VA_ARGS__); })
+#endif
+#ifndef Py_GIL_DISABLED
 #define PyObject_GetAttr(object, name) ({ static Slot slot; read_slot(&slot, object, name); })
 #endif

@@ -21,7 +21,8 @@ from harness.explore import queue, search, workers
 from harness.explore.ensemble import ExplorationBounds
 from harness.explore.retelling import Retelling
 from harness.explore.search import Exploration, Place
-from harness.explore.shard import NEVER_MS, Shard
+from harness.explore.shard import Shard
+from harness.explore.waiting import NEVER_MS
 from tests.harness import plain_exploration as plain
 from tests.harness.dask_cluster import DEADLINE_S, Cluster
 from tests.harness.test_explore import explore
@@ -72,6 +73,17 @@ def test_no_figure_depends_on_how_many_waits_are_asked_about_at_once(
     for module in ("search", "shard"):
         monkeypatch.setattr(f"harness.explore.{module}.ASKED_MAX", 7)
     assert explored(here(3)) == alone
+
+
+def test_shards_share_the_steps_of_servers_that_they_work_out_for_a_sample_of_waits() -> None:
+    def deep(shards: int) -> tuple[int, ...]:
+        ensembles = plain.of(ExplorationBounds(2, partitions=1, epochs=2))
+        with contextlib.closing(Exploration(ensembles, here(shards))) as exploration:
+            exploration.run(nobody, lambda: True, 0)
+            assert exploration.deepest > search._SAMPLED_EVERY
+            return figures(exploration)
+
+    assert deep(3) == deep(1)
 
 
 def test_a_worker_that_dies_in_the_middle_of_an_answer_is_lost_at_once() -> None:
