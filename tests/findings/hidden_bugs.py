@@ -62,4 +62,5 @@ def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int | None) ->
 
 if __name__ == "__main__":
     for hidden, within, late in EXPLORED:
-        print(f"{hidden.__name__}, {within}, reorderings={late}: {explored(hidden, within, late).states:,} states")
+        done = explored(hidden, within, late)
+        print(f"{hidden.__name__}, {within}, reorderings={late}: {done.states:,} states, {done.longest_ms:,} ms")

@@ -121,7 +121,7 @@ WITHIN_REACH = (
     *("accepted-epoch-in-memory", "promise-given-up", "promise-after-answer", "current-epoch-in-memory"),
     *("epoch-from-own-log", "epoch-granted-again", "own-vote-not-counted", "votes-for-the-dead"),
     *("connects-for-ever", "election-vote-not-updated", "leader-silence-ignored", "outstanding-not-forwarded"),
-    *("proposals-lost-in-sync", "last-message-not-resent"),
+    *("proposals-lost-in-sync", "last-message-not-resent", "epoch-not-above-own"),
 )
 COMPARED = [
     ("", NO_FAULT, 5),
