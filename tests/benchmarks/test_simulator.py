@@ -17,7 +17,7 @@ from harness.simulator.run import simulate
 from harness.simulator.worker import make_processes
 from tests.harness.simulated import Ensemble
 
-SIMULATED_S_A_S = 1000
+SIMULATED_S_A_S = 2500
 SEEDS = 60
 
 MEMORY_SEEDS = 300
@@ -62,7 +62,7 @@ def fastest(monkeypatch: pytest.MonkeyPatch, switch: str) -> Night:
 
 @pytest.mark.benchmark
 @pytest.mark.timeout(900)
-def test_a_night_passes_in_half_a_minute(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_night_passes_in_twelve_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
     built, sources = fastest(monkeypatch, "yes"), fastest(monkeypatch, "no")
     assert built.compiled
     assert not sources.compiled
