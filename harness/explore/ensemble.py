@@ -108,6 +108,7 @@ state, the servers that take part, as bits, and the event's `bit`, or 0 if it is
 
 ARRIVAL, ENDING, TIMEOUT = range(3)
 USUAL = -1
+"""The choice of the usual way, even if it leads out of the bounds."""
 
 
 def bit(sid: int, kind: int, which: int) -> int:
@@ -201,7 +202,10 @@ class Ensembles:
         return way
 
     def _usual(self, state: State, due: list[Due]) -> list[Way]:
-        return [due[0][0](state, due[0][1], due[0][2])] if due else self._later(state)
+        if not due:
+            return self._later(state)
+        happen, at, what, _, _ = due[0]
+        return [happen(state, at, what)]
 
     def in_order(self, state: State) -> tuple[list[Way], bool]:
         """The ways that take no reordering, the usual one first; and whether there may be others."""

@@ -240,6 +240,8 @@ class Retelling:
             if self.now > until and not any(link[6] or link[7] for link in state[1]):
                 break
             state = self._take(ensembles.usual(state)).state
+        else:  # no time passes, so a read could be early
+            return
         self.record.note("controller", "info", "phase", {"phase": "end"})
         for sid, told in self.servers.items():
             values = ranges(sorted(ensembles.local[told.number].holds))

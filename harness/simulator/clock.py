@@ -18,7 +18,7 @@ ORDINARY: Final = 1_000_000
 
 
 def _scaled(time: int, times: int, by: int, plus: int = 0) -> int:
-    """`(time * times + plus) // by`.  Compiled, a product takes ten times as long if a factor is above 2^30."""
+    """`(time * times + plus) // by`.  Compiled code leaves a factor of 2^30 or more to Python's slow integers."""
     return time // by * times + (time % by * times + plus) // by
 
 

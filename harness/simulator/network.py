@@ -157,7 +157,7 @@ class Network:
         self.messages += 1
         if not to.conn:
             if self.world.now > link.accepted_at + self.patience:
-                to.process = None  # it was given up long ago
+                to.process = None  # given up long ago; not `shut`, since seeds depend on what `abandon` draws for it
                 self.hand_over(pipe, message)
                 return
             to.conn = process.new_accepted(to)

@@ -102,3 +102,8 @@ class CommitsWithTheNextPing(Server):
 
 def test_a_write_whose_commit_is_still_to_come_is_not_lost() -> None:
     assert broken(CommitsWithTheNextPing, TWO._replace(writes=1)) == []
+
+
+def test_nothing_is_read_before_a_tick_has_passed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.explore.retelling.STEPS_MAX", 1)
+    assert broken(CommitsWithTheNextPing, TWO._replace(writes=1)) == []
