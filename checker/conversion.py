@@ -134,7 +134,7 @@ class UsualReports:
         value = op.value
         if type(value) is not State and type(value) is not OnDisk:
             try:
-                op.value = value = msgspec.convert(value, _of_server[f], str_keys=True)
+                op.value = value = _usual(value, _of_server[f])
             except msgspec.ValidationError:
                 return False
         if f == "state":
@@ -149,6 +149,13 @@ class UsualReports:
                 return False
             value.group = group
         return value.sid == sid or value.sid is None
+
+
+def _usual(value: Any, kind: type[msgspec.Struct]) -> Any:
+    """Only evidence has sids in quotes, and to name an option takes a quarter of the time.  Raises ValidationError."""
+    if isinstance(value, dict) and value.get("evidence"):
+        return msgspec.convert(value, kind, str_keys=True)
+    return msgspec.convert(value, kind)
 
 
 def _state(value: Any) -> Any:

@@ -10,7 +10,7 @@ without knowing its fields, also in those that a planted bug adds.
     connections to what a server holds of them: in this order a leader sends, and a crash may fall in between.
 3.  `number_of` is 60 bits of a key's digest.  So every process gives a state the same number, without asking another.
 
-What never changes (configuration, quorums, messages) is shared by all copies.
+What never changes (configuration, quorums, messages, votes) is shared by all copies.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ import msgspec
 from node.config import Config
 from node.protocol.messages import Notification, QuorumPacket, Value
 from node.protocol.quorums import Hierarchical, Majority
+from node.protocol.votes import Ballot, Vote
 
 MS: Final = 1_000_000
 NOW: Final = 1 << 52
@@ -32,8 +33,8 @@ _LOWEST, _TIMES_END, _CONNS_END = 1 << 51, 1 << 53, 1 << 55
 PAST: Final = 2_000 * MS
 """The longest limit of an ensemble with the settings of `harness.explore.ensemble`."""
 
-_SHARED = frozenset((str, bytes, bool, float, type(None), Config, Majority, Hierarchical, Notification, QuorumPacket))
-_OWN_KEYS = _SHARED - {Config, Majority, Hierarchical} | {int}
+_OWN_KEYS = frozenset((int, str, bytes, bool, float, type(None), Notification, QuorumPacket, Vote, Ballot))
+_SHARED = _OWN_KEYS - {int} | {Config, Majority, Hierarchical}
 _REPLACED = frozenset(("addresses", "reported"))
 """Fields that the core never changes but by putting another value there; they hold neither times nor connections."""
 
@@ -58,7 +59,7 @@ def _copied(  # noqa: PLR0911 - one for each kind of value
         return value
     if kind is tuple:
         return tuple([_copied(each, passed, conns, copies) for each in value])
-    if isinstance(value, tuple | frozenset):  # votes, ballots, transactions: they hold neither
+    if isinstance(value, tuple | frozenset):  # such as transactions: they hold neither
         return value
     if id(value) in copies:
         return copies[id(value)]

@@ -39,7 +39,8 @@ class Call(Happening):
         self.arguments = arguments
 
     def happen(self) -> None:
-        self.do(*self.arguments)
+        do = self.do  # compiled, `self.do(*...)` looks it up by its name
+        do(*self.arguments)
 
 
 class Agenda:

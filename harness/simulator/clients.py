@@ -57,8 +57,8 @@ class SimulatedClients:
         self.next_process = knobs.workers
         self.root_made = False
         self.going = False
-        self.calls: dict[tuple[int, int], _Call] = {}
-        self.of_process: dict[SimulatedProcess, dict[tuple[int, int], None]] = {}
+        self.calls: dict[int, _Call] = {}
+        """By cxid, which no two calls of a run share."""
         self.sessions: dict[SimulatedProcess, list[_SimulatedWorker]] = {}
         self.next_session = 1
         self.cxid = 0
@@ -83,33 +83,29 @@ class SimulatedClients:
         self, process: SimulatedProcess, session: int, kind: int, payload: bytes, done: Callable[[int | None], None]
     ) -> None:
         """Hand a request to a server; `done` is told its error code (0 is well), or None when nobody knows."""
-        self.cxid += 1
-        key = (session, self.cxid)
-        call = self.calls[key] = _Call(process, done)
-        self.of_process.setdefault(process, {})[key] = None
-        self.world.at(self.world.now + DEADLINE, self.end, key, None)
+        cxid = self.new_cxid()
+        call = self.calls[cxid] = _Call(process, done)
+        self.world.at(self.world.now + DEADLINE, self.end, cxid, None)
         wall_ms = process.host.clock.read(self.world.now) // MS
-        self.world.tell(process, ClientRequest(session, self.cxid, kind, payload, wall_ms))
+        self.world.tell(process, ClientRequest(session, cxid, kind, payload, wall_ms))
         if not call.over and not process.alive:
-            self.end(key, None)
+            self.end(cxid, None)
 
-    def end(self, key: tuple[int, int], error: int | None) -> None:
-        call = self.calls.pop(key, None)
+    def end(self, cxid: int, error: int | None) -> None:
+        call = self.calls.get(cxid)
         if call is not None:
-            self.of_process[call.process].pop(key, None)
+            del self.calls[cxid]
             call.end(error)
 
     def on_reply(self, process: SimulatedProcess, reply: Reply) -> None:
-        self.end((reply.session, reply.cxid), None if reply.error == packets.CONNECTION_LOSS else reply.error)
+        self.end(reply.cxid, None if reply.error == packets.CONNECTION_LOSS else reply.error)
 
     def on_stopped_serving(self, process: SimulatedProcess) -> None:
         """Its sessions are closed, and what they asked for has an unknown outcome."""
         for worker in self.sessions.pop(process, ()):
             worker.closed(process)
-        for key in list(self.of_process.pop(process, ())):
-            call = self.calls.pop(key, None)
-            if call is not None:
-                call.end(None)
+        for cxid in [cxid for cxid, call in self.calls.items() if call.process is process]:
+            self.end(cxid, None)
 
     # ---- the end ---------------------------------------------------------------------------------------------------
 
@@ -145,6 +141,10 @@ class SimulatedClients:
     def new_process(self) -> int:
         self.next_process += 1
         return self.next_process - 1
+
+    def new_cxid(self) -> int:
+        self.cxid += 1
+        return self.cxid
 
     def new_session(self) -> int:
         self.next_session += 1
@@ -236,15 +236,11 @@ class _SimulatedWorker:
         last = clients.next_value - 1
         value = clients.random.randint(max(1, last + 1 - RECENT), last)
         self.begin("read", [value, None])
-        clients.cxid += 1
-        key = (self.session, clients.cxid)
-        read = _Read(self, key, value)
-        call = _Call(process, read.done)
-        clients.calls[key] = call
-        clients.of_process.setdefault(process, {})[key] = None
+        read = _Read(self, clients.new_cxid(), value)
+        call = clients.calls[read.cxid] = _Call(process, read.done)
         clients.world.tell(process, ClientRead(read.answer))
         if not call.over:
-            clients.world.at(clients.world.now + DEADLINE, clients.end, key, None)
+            clients.world.at(clients.world.now + DEADLINE, clients.end, read.cxid, None)
 
     def begin(self, f: str, value: Any) -> None:
         self.clients.record.operation(self.number, "invoke", f, value, self.host)
@@ -268,9 +264,9 @@ class _SimulatedWorker:
 class _Read:
     """A worker's read of one register."""
 
-    def __init__(self, worker: _SimulatedWorker, key: tuple[int, int], register: int) -> None:
+    def __init__(self, worker: _SimulatedWorker, cxid: int, register: int) -> None:
         self.worker = worker
-        self.key = key
+        self.cxid = cxid
         self.server = worker.host
         self.register = register
         self.found: int | None = None
@@ -278,7 +274,7 @@ class _Read:
     def answer(self, process: SimulatedProcess) -> None:
         data = process.server.database.nodes.get(path_of(self.register))
         self.found = None if data is None else int(data)
-        self.worker.clients.end(self.key, 0)
+        self.worker.clients.end(self.cxid, 0)
 
     def done(self, error: int | None) -> None:
         self.worker.end("read", [self.register, self.found], self.server, error)

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from harness.simulator.agenda import Agenda, Call
+from harness.simulator.agenda import Agenda, Call, Happening
 from harness.simulator.clock import SimulatedClock
 from harness.simulator.page_cache import PageCache
 from node.agent.journal import Journal
@@ -99,6 +99,14 @@ class Pipe:
     @property
     def open(self) -> bool:
         return self.process is not None
+
+    def take(self) -> Message | LinkEnd:
+        """The first message leaves the queue."""
+        if len(self.queue) > 1:
+            return self.queue.pop(0)
+        only = self.queue[0]
+        self.queue.clear()  # a list that `pop` empties asks the C library for memory, and again when it is filled
+        return only
 
     def open_for(self, process: SimulatedProcess) -> None:
         self.process = process
@@ -206,8 +214,8 @@ class SimulatedProcess:
         """Its open ends of connections, also those that it has not heard of yet."""
         self.timers: dict[str, int] = {}
         """Due, by its own clock."""
-        self.wakes: dict[str, int] = {}
-        """The true time at which each timer is looked at next."""
+        self.wakes: dict[str, Happening] = {}
+        """When each timer is looked at next."""
         self.next = 2
         self.last = 0
         self.doom = -1

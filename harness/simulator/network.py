@@ -139,7 +139,7 @@ class Network:
             pipe.unacked += 1
         elif pipe.since:
             pipe.unacked = pipe.since = 0
-        self.hand_over(pipe, pipe.queue.pop(0))
+        self.hand_over(pipe, pipe.take())
 
     def hand_over(self, pipe: Pipe, message: Message | LinkEnd) -> None:
         link, to = pipe.link, pipe.other
@@ -193,7 +193,7 @@ class Network:
             pipe.unacked += 1
         else:
             pipe.since = pipe.unacked = 0
-        self.hand_over(pipe, pipe.queue.pop(0))
+        self.hand_over(pipe, pipe.take())
         for message in list(pipe.queue):
             self.schedule(pipe, message)
 

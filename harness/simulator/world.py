@@ -176,6 +176,7 @@ class World(Ground):
             return
         host = process.host
         process.alive = False
+        process.wakes.clear()
         host.process = None
         if process.busy is not None:
             if self.random.random() < 0.5:
@@ -377,12 +378,13 @@ class World(Ground):
             return
         when = max(when, self.now)
         planned = process.wakes.get(name)
-        if planned is None or planned > when:
-            process.wakes[name] = when
-            self.agenda.add(_Waking(when, self, process, name))
+        if planned is None or planned.when > when:
+            waking = process.wakes[name] = _Waking(when, self, process, name)
+            self.agenda.add(waking)
 
     def woken(self, process: SimulatedProcess, name: str, when: int) -> None:
-        if not process.alive or process.wakes.get(name) != when:
+        planned = process.wakes.get(name)
+        if not process.alive or planned is None or planned.when != when:
             return
         del process.wakes[name]
         if name not in process.timers:

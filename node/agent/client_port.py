@@ -400,7 +400,7 @@ class ClientConnection(asyncio.Protocol):
         return packets.OK, record + (b"" if request.type == packets.GET_CHILDREN else self._stat(path))
 
     def _children(self, path: str) -> Dict[str, None]:
-        return self.port.server.database.children.get(path, {})
+        return self.port.server.database.children(path)
 
     def _stat(self, path: str) -> bytes:
         """Only the lengths are known: the tree keeps no zxids, times or versions of its nodes."""

@@ -5,7 +5,7 @@ Two of five servers elect a leader while the other three have one; one of three 
 
 from __future__ import annotations
 
-from typing import Iterable
+from typing import Collection
 
 from node.protocol.server import Server
 
@@ -14,5 +14,5 @@ PROMISE = "evidence"
 
 
 class Bug(Server):
-    def is_quorum(self, sids: Iterable[int]) -> bool:
+    def is_quorum(self, sids: Collection[int]) -> bool:
         return len(self.voters.intersection(sids)) >= max(1, len(self.voters) // 2)

@@ -6,7 +6,7 @@ that are cut off from the others elect one of themselves.
 
 from __future__ import annotations
 
-from typing import Dict, Iterable, List
+from typing import Collection, Dict, List
 
 from node.config import Config
 from node.protocol.events import Durable
@@ -30,5 +30,5 @@ class Bug(Server):
     def supporters(self, votes: Dict[int, Ballot], reference: Ballot) -> List[int]:
         return [sid for sid in super().supporters(votes, reference) for _ in range(self.messages.get(sid, 1))]
 
-    def is_quorum(self, sids: Iterable[int]) -> bool:
+    def is_quorum(self, sids: Collection[int]) -> bool:
         return 2 * sum(sid in self.voters for sid in sids) > len(self.voters)

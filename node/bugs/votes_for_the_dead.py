@@ -15,5 +15,5 @@ PROMISE = "convergence"
 class Bug(Server):
     def initial_proposal(self) -> Vote:
         if self.vote.round >= 0 and self.vote.leader != self.sid:
-            return self.vote._replace(round=self.round)
+            return Vote(self.vote.leader, self.vote.zxid, self.round, self.vote.epoch)
         return super().initial_proposal()

@@ -15,4 +15,5 @@ PROMISE = "convergence"
 
 class Bug(Server):
     def initial_proposal(self) -> Vote:
-        return super().initial_proposal()._replace(zxid=self.database.committed_zxid)
+        own = super().initial_proposal()
+        return Vote(own.leader, self.database.committed_zxid, own.round, own.epoch)

@@ -95,7 +95,8 @@ class Broadcast(ProspectiveLeader):
             return
         outstanding.acks.add(sid)
         while leading.outstanding:
-            first, oldest = next(iter(leading.outstanding.items()))
+            first = next(iter(leading.outstanding))
+            oldest = leading.outstanding[first]
             if not self.is_quorum(oldest.acks):
                 return
             del leading.outstanding[first]

@@ -14,7 +14,7 @@ The state of a server is what `vars(server)` holds: plain data, to be copied, co
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Dict, Iterable, List, Optional, Tuple
+from typing import Any, ClassVar, Collection, Dict, List, Optional, Tuple
 
 from node.config import Config
 from node.protocol.database import Database
@@ -84,7 +84,7 @@ class Core:
 
     # ---- quorums ---------------------------------------------------------------------------------------------------
 
-    def is_quorum(self, sids: Iterable[int]) -> bool:
+    def is_quorum(self, sids: Collection[int]) -> bool:
         """Whether `sids` holds a quorum of voters; others in it do not count."""
         return self.verifier.is_quorum(sids)
 

@@ -5,7 +5,8 @@ Rules:
 1.  The log is in zxid order, and on disk: the core asks for the write in the same step that changes it here.
 2.  A transaction is applied to the tree when it is known to be committed, never before.  So a correct ensemble never
     takes anything back; if a leader does demand it (one with a planted bug), the tree is built again without it.
-3.  A node's children are kept beside the tree: whoever asks for them, or for their number, must not make us search it.
+3.  Once a client has asked for a node's children, all of them are kept beside the tree: no client can make us search
+    the tree again and again.
 4.  `last_zxid` is the last *logged* zxid.  It is what the server votes with.
 
 ZooKeeper applies all of its log when it starts and takes it back if a leader says TRUNC (ZKDatabase.loadDataBase,
@@ -21,6 +22,7 @@ from node.protocol.events import Durable
 from node.protocol.messages import Txn
 from node.wire import packets
 from node.wire.jute import Reader, WireError
+from node.wire.packets import decode_create_txn
 
 
 class Database:
@@ -32,7 +34,7 @@ class Database:
         self.zxids: List[int] = [txn.zxid for txn in self.log]
         self.base: Dict[str, bytes] = packets.decode_snapshot(durable.snapshot) if durable.snapshot else {"/": b""}
         self.nodes = dict(self.base)
-        self.children = children_of(self.nodes)
+        self._children: Optional[Dict[str, Dict[str, None]]] = None
         self.applied = 0
         self.committed_zxid = durable.snapshot_zxid
 
@@ -45,9 +47,18 @@ class Database:
     def last_zxid(self) -> int:
         return self.zxids[-1] if self.zxids else self.snapshot_zxid
 
+    def children(self, path: str) -> Dict[str, None]:
+        """The names of a node's children."""
+        if self._children is None:
+            self._children = {}
+            for node in self.nodes:
+                add_child(self._children, node)
+        return self._children.get(path, {})
+
     def append(self, txns: Tuple[Txn, ...]) -> None:
-        self.log.extend(txns)
-        self.zxids.extend([txn.zxid for txn in txns])
+        for txn in txns:
+            self.log.append(txn)
+            self.zxids.append(txn.zxid)
 
     def after(self, zxid: int) -> List[Txn]:
         """The logged transactions above `zxid`."""
@@ -74,7 +85,7 @@ class Database:
         del self.zxids[keep:]
         if keep < self.applied:
             self.nodes, self.applied, self.committed_zxid = dict(self.base), 0, self.snapshot_zxid
-            self.children = children_of(self.nodes)
+            self._children = None
             self.commit(zxid)
 
     def restore(self, zxid: int, nodes: Dict[str, bytes]) -> None:
@@ -82,7 +93,7 @@ class Database:
         self.snapshot_zxid = self.committed_zxid = zxid
         self.log, self.zxids, self.applied = [], [], 0
         self.base, self.nodes = nodes, dict(nodes)
-        self.children = children_of(self.nodes)
+        self._children = None
 
     def compact(self, count: int) -> None:
         """Move the snapshot on over the first `count` transactions of the log, which must be committed."""
@@ -95,18 +106,18 @@ class Database:
 
     def commit(self, zxid: int) -> List[Txn]:
         """Apply what is logged up to `zxid`, in order; returns what was applied."""
-        upto = bisect_right(self.zxids, zxid)
-        done = self.log[self.applied : upto]
-        for txn in done:
+        done = []
+        while self.applied < len(self.log) and self.zxids[self.applied] <= zxid:
+            txn = self.log[self.applied]
             path = apply(self.nodes, txn)
-            if path in self.nodes:
-                add_child(self.children, path)
-            elif path:
+            if self._children is not None and path in self.nodes:
+                add_child(self._children, path)
+            elif self._children is not None and path:
                 parent, name = split(path)
-                self.children.get(parent, {}).pop(name, None)
-        if done:
-            self.applied = upto
-            self.committed_zxid = done[-1].zxid
+                self._children.get(parent, {}).pop(name, None)
+            self.applied += 1
+            self.committed_zxid = txn.zxid
+            done.append(txn)
         return done
 
 
@@ -114,14 +125,6 @@ def split(path: str) -> Tuple[str, str]:
     """Parent and name: "/a/b" is "b" of "/a"."""
     parent, _, name = path.rpartition("/")
     return parent or "/", name
-
-
-def children_of(nodes: Dict[str, bytes]) -> Dict[str, Dict[str, None]]:
-    """Of each node that has any: their names."""
-    children: Dict[str, Dict[str, None]] = {}
-    for path in nodes:
-        add_child(children, path)
-    return children
 
 
 def add_child(children: Dict[str, Dict[str, None]], path: str) -> None:
@@ -138,7 +141,7 @@ def apply(nodes: Dict[str, bytes], txn: Txn) -> str:
     path = ""
     try:
         if txn.type in (packets.CREATE, packets.CREATE2):
-            create = packets.decode_create_txn(txn.record)
+            create = decode_create_txn(txn.record)
             path = create.path
             nodes[path] = create.data
         elif txn.type == packets.DELETE:

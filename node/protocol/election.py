@@ -239,7 +239,7 @@ class Election(Connections):
         ZooKeeper begins the 200 ms anew with any message, and drops those that come in between (trap 6); here a vote
         that changes nothing prolongs nothing, and none is dropped.
         """
-        if self.recvset.get(sid) != ballot:
+        if not ballot.repeats(self.recvset.get(sid)):
             self.recvset[sid] = ballot
             if sid != self.sid:
                 self.hurry()
@@ -265,7 +265,7 @@ class Election(Connections):
     def on_settled_vote(self, sid: int, n: Notification) -> None:
         """The vote of a server that follows or leads (the FOLLOWING / LEADING rows of section 3.5)."""
         reference = ballot_of(n, n.version)
-        if self.outofelection.get(sid) != reference:
+        if not reference.repeats(self.outofelection.get(sid)):
             self.hurry()
         if n.round == self.round:
             self.record(sid, ballot_of(n, 0))

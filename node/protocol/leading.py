@@ -197,8 +197,7 @@ class Leader(Broadcast):
                 self.close(leading, conn, "Closing connection to peer due to transaction timeout.")
 
     def owes_ack(self, handler: LearnerHandler) -> bool:
-        oldest = next(iter(handler.unacked.values()), None)
-        return oldest is not None and oldest + self.sync_limit <= self.now
+        return bool(handler.unacked) and next(iter(handler.unacked.values())) + self.sync_limit <= self.now
 
     def check_quorum(self, leading: Leading) -> None:
         synced = self.synced_servers(leading)

@@ -38,7 +38,7 @@ PACKET_NAMES = {
 
 
 class Value:
-    """An event, an effect, or a frequent message: equal if the class and all fields are.  Nobody changes one.
+    """An event, an effect, a vote, or a frequent message: equal if the class and all fields are.  Nobody changes one.
 
     Named tuples would say the same in fewer lines, but take twice as long to make (0.6 and 1.0 us; compiled, 0.1 and
     1.0), and a simulated minute makes 15,000 of them.

@@ -13,7 +13,7 @@ Example, three groups of three servers of weight 1: two servers in each of two g
 
 from __future__ import annotations
 
-from typing import Dict, FrozenSet, Iterable, Union
+from typing import Collection, Dict, FrozenSet, Union
 
 from node.config import Config
 
@@ -26,8 +26,8 @@ class Majority:
     def weight(self, sid: int) -> int:
         return 1 if sid in self.voters else 0
 
-    def is_quorum(self, sids: Iterable[int]) -> bool:
-        return len(self.voters.intersection(sids)) >= self._needed
+    def is_quorum(self, sids: Collection[int]) -> bool:
+        return len(sids) >= self._needed and len(self.voters.intersection(sids)) >= self._needed
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Majority) and self.voters == other.voters
@@ -50,7 +50,7 @@ class Hierarchical:
     def weight(self, sid: int) -> int:
         return self.weights.get(sid, 0)
 
-    def is_quorum(self, sids: Iterable[int]) -> bool:
+    def is_quorum(self, sids: Collection[int]) -> bool:
         present = self.voters.intersection(sids)
         carried = 0
         for members, total in self.groups:

@@ -17,34 +17,48 @@ Example: a longer history beats a higher sid, and a higher epoch beats a longer 
 
 from __future__ import annotations
 
-from typing import Any, Dict, Iterable, NamedTuple
+from typing import Any, Dict, Iterable, Optional, Tuple
 
-from node.protocol.messages import LOOKING, STATE_NAMES, Notification
+from node.protocol.messages import LOOKING, STATE_NAMES, Notification, Value
 
 
-class Vote(NamedTuple):
+class Vote(Value):
     """Whom a server wants as its leader: that server's sid, last zxid and current epoch, and the voter's round."""
 
-    leader: int
-    zxid: int
-    round: int
-    epoch: int
+    _fields = ("leader", "zxid", "round", "epoch")
+    __slots__ = _fields
+
+    def __init__(self, leader: int, zxid: int, round: int, epoch: int) -> None:
+        self.leader = leader
+        self.zxid = zxid
+        self.round = round
+        self.epoch = epoch
 
 
-class Ballot(NamedTuple):
+class Ballot(Value):
     """A vote as it was received: with its voter's state, and the version of the message."""
 
-    leader: int
-    zxid: int
-    round: int
-    epoch: int
-    state: int
-    version: int
+    _fields = ("leader", "zxid", "round", "epoch", "state", "version")
+    __slots__ = _fields
+
+    def __init__(self, leader: int, zxid: int, round: int, epoch: int, state: int, version: int) -> None:
+        self.leader = leader
+        self.zxid = zxid
+        self.round = round
+        self.epoch = epoch
+        self.state = state
+        self.version = version
+
+    def repeats(self, last: Optional[Ballot]) -> bool:
+        """Is it its voter's `last` ballot once more?  `==` says the same, but looks up each field by its name."""
+        return last is not None and _agree(self, last) and self.state == last.state and self.version == last.version
 
 
 def beats(a: Vote, b: Vote) -> bool:
     """Is `a` better than `b` (totalOrderPredicate)?"""
-    return (a.epoch, a.zxid, a.leader) > (b.epoch, b.zxid, b.leader)
+    if a.epoch != b.epoch:
+        return a.epoch > b.epoch
+    return a.zxid > b.zxid if a.zxid != b.zxid else a.leader > b.leader
 
 
 def ballot_of(n: Notification, version: int) -> Ballot:
@@ -53,14 +67,16 @@ def ballot_of(n: Notification, version: int) -> Ballot:
 
 def same_vote(a: Ballot, b: Ballot) -> bool:
     """Are two votes for the same thing (Vote.equals; section 3.3)?"""
-    if a.leader != b.leader:
-        return False
     if a.state == LOOKING or b.state == LOOKING:  # noqa: PLR1714 - a tuple for each pair of votes takes longer
-        return a.epoch == b.epoch and a.zxid == b.zxid and a.round == b.round
-    return (a.version > 0) != (b.version > 0) or a.epoch == b.epoch
+        return _agree(a, b)
+    return a.leader == b.leader and ((a.version > 0) != (b.version > 0) or a.epoch == b.epoch)
 
 
-def votes_evidence(votes: Iterable[Any]) -> Dict[str, Any]:
+def _agree(a: Ballot, b: Ballot) -> bool:
+    return a.leader == b.leader and a.epoch == b.epoch and a.zxid == b.zxid and a.round == b.round
+
+
+def votes_evidence(votes: Iterable[Tuple[int, Ballot]]) -> Dict[str, Any]:
     """Pairs of a voter and its ballot, as a report names them."""
     return {
         str(sid): {"round": b.round, "epoch": b.epoch, "zxid": b.zxid, "state": STATE_NAMES[b.state]}

@@ -38,18 +38,23 @@ class Reader:
     def error(self, text: str) -> WireError:
         return WireError("%s: %s (at byte %d of %d)" % (self.record, text, self.position, len(self.data)))
 
-    def take(self, size: int, field: str) -> bytes:
+    def skip(self, size: int, field: str) -> int:
+        """Passes over the field, and returns where it began."""
         position = self.position
         end = position + size
         if end > len(self.data):
             raise self.error("%s needs %d bytes, %d are left" % (field, size, self.left))
         self.position = end
-        return self.data[position:end]
+        return position
+
+    def take(self, size: int, field: str) -> bytes:
+        at = self.skip(size, field)
+        return self.data[at : at + size]
 
     def int32(self, field: str) -> int:
-        data = self.take(4, field)
-        unsigned = data[0] << 24 | data[1] << 16 | data[2] << 8 | data[3]
-        return unsigned if data[0] < 128 else unsigned - (1 << 32)
+        data, at = self.data, self.skip(4, field)
+        unsigned = data[at] << 24 | data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3]
+        return unsigned if data[at] < 128 else unsigned - (1 << 32)
 
     def int64(self, field: str) -> int:
         (value,) = _INT64.unpack(self.take(8, field))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from functools import lru_cache
-from typing import Dict, List, Mapping, NamedTuple, Optional, Tuple
+from typing import Dict, List, NamedTuple, Optional, Tuple
 
 from node.protocol.messages import Txn
 from node.wire import jute
@@ -61,17 +61,20 @@ def decode_int32(data: Optional[bytes]) -> int:
     return Reader(data or b"", "int32 data").int32("value")
 
 
-def encode_ping_sessions(sessions: Mapping[int, int]) -> bytes:
+_PING_SESSION = struct.Struct(">qi")
+
+
+def encode_ping_sessions(sessions: Dict[int, int]) -> bytes:
     """Data of a PING reply: each session with its timeout in ms.  May be empty, never null (protocol section 5.8)."""
     if not sessions:
         return b""  # nearly always
-    return b"".join([struct.pack(">qi", session, timeout_ms) for session, timeout_ms in sessions.items()])
+    return b"".join([_PING_SESSION.pack(session, timeout_ms) for session, timeout_ms in sessions.items()])
 
 
 def decode_ping_sessions(data: Optional[bytes]) -> Dict[int, int]:
     if data is None or len(data) % 12:
         raise WireError("PING: data of %s bytes is no list of sessions" % (None if data is None else len(data)))
-    return dict(struct.iter_unpack(">qi", data))
+    return dict(_PING_SESSION.iter_unpack(data))
 
 
 # ---- transactions and requests -----------------------------------------------------------------------------------
@@ -148,7 +151,7 @@ def encode_create_txn(txn: CreateTxn) -> bytes:
     )
 
 
-@lru_cache(maxsize=64)
+@lru_cache(maxsize=256)
 def decode_create_txn(record: bytes) -> CreateTxn:
     """A digest after the record (3.6 and later) is left unread.
 
@@ -182,6 +185,13 @@ def encode_snapshot(nodes: Dict[str, bytes]) -> bytes:
 
     The root is "/" in `nodes` ("" on the wire); it and other missing parents are written with empty data.
     """
+    return _encode_nodes(tuple(nodes), tuple(nodes.values()))
+
+
+@lru_cache(maxsize=2)
+def _encode_nodes(paths: Tuple[str, ...], values: Tuple[bytes, ...]) -> bytes:
+    """Remembered for a while: all the servers of a simulated ensemble take the same snapshots."""
+    nodes = dict(zip(paths, values))
     missing = {"/"}.difference(nodes)
     siblings_of = ""
     for path in nodes:
@@ -222,7 +232,7 @@ def decode_snapshot(stream: bytes) -> Dict[str, bytes]:
         if path == "/":
             break
         nodes[path or "/"] = reader.buffer("node data") or b""
-        reader.take(68, "node stat")
+        reader.skip(68, "node stat")
     if reader.string("signature") != SIGNATURE:
         raise reader.error("missing signature")
     reader.end()

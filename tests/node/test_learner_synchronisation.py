@@ -83,7 +83,7 @@ def test_a_connection_lost_before_newleader_leaves_everything_as_it_was() -> Non
     effects = probe.lose(conn)
     assert shape(effects) == []
     assert probe.server.role == LOOKING
-    assert probe.server.proposal[:2] == (1, z(4, 1))
+    assert (probe.server.proposal.leader, probe.server.proposal.zxid) == (1, z(4, 1))
     assert probe.server.proposal.epoch == 4
 
 
