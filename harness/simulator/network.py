@@ -162,7 +162,8 @@ class Network:
                 return
             to.conn = process.new_accepted(to)
             self.world.tell(process, Accepted(to.conn, link.port))
-        self.world.tell(process, Received(to.conn, message))
+        if to.open:  # it may have hung up at once
+            self.world.tell(process, Received(to.conn, message))
 
     # ---- stalls ----------------------------------------------------------------------------------------------------
 

@@ -247,13 +247,10 @@ class World(Ground):
             self.step(process, event)
 
     def step(self, process: SimulatedProcess, event: Event | ClientRead) -> None:
-        if isinstance(event, (Received, Connected, Accepted)):
-            if event.conn not in process.conns:
-                return
-        elif isinstance(event, ClientRead):
+        if isinstance(event, ClientRead):
             event.answer(process)
             return
-        elif isinstance(event, Lost) and process.conns.pop(event.conn, None) is None:
+        if isinstance(event, Lost) and process.conns.pop(event.conn, None) is None:
             return
         host = process.host
         now = host.clock.read(self.now)
@@ -275,13 +272,13 @@ class World(Ground):
             self.perform(process, effects)
 
     def catch_up(self, process: SimulatedProcess) -> None:
-        """What waited while it stood still, in the order in which it came."""
+        """What waited while it stood still, in the order in which it came, but for connections that it has closed."""
         backlog = process.backlog
         while backlog and process.alive and not process.held:
             event = backlog.popleft()
             if isinstance(event, str):
                 self.timer(process, event)
-            else:
+            elif not isinstance(event, (Received, Connected, Accepted)) or event.conn in process.conns:
                 self.step(process, event)
 
     # ---- effects ---------------------------------------------------------------------------------------------------

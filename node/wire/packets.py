@@ -88,7 +88,9 @@ def encode_txn(txn: Txn) -> bytes:
     return _TXN_HEADER.pack(txn.session, txn.cxid, txn.zxid, txn.time_ms, txn.type) + txn.record
 
 
+@lru_cache(maxsize=16)
 def decode_txn(data: Optional[bytes]) -> Txn:
+    """Remembered for a while, as `decode_create_txn` is."""
     if data is None or len(data) < 32:
         raise WireError("transaction: %s bytes are no TxnHeader" % (None if data is None else len(data)))
     session, cxid, zxid, time_ms, type_ = _TXN_HEADER.unpack_from(data)

@@ -36,6 +36,22 @@ def test_a_leader_that_takes_back_what_was_committed_is_obeyed() -> None:
     assert (database.last_zxid, database.committed_zxid, database.applied) == (z(1, 1), z(1, 1), 1)
 
 
+def test_children_follow_the_tree_whenever_they_are_first_asked_for() -> None:
+    create_a, create_b = (packets.encode_create_txn(packets.CreateTxn(path, b"")) for path in ("/a", "/a/b"))
+    records = [(packets.CREATE, create_a), (packets.CREATE, create_b), (packets.DELETE, packets.encode_path("/a/b"))]
+    log = tuple(Txn(zxid, 1, zxid, 0, kind, record) for zxid, (kind, record) in enumerate(records, 1))
+    for first_asked in (1, 2, 3):
+        database = Database(Durable(0, 0, 0, b"", log))
+        for zxid, of_a in enumerate([[], ["b"], []], 1):
+            database.commit(zxid)
+            if zxid >= first_asked:
+                assert ([*database.children("/")], [*database.children("/a")]) == (["a"], of_a)
+        database.truncate(2)
+        assert [*database.children("/a")] == ["b"]
+        database.restore(9, {"/": b"", "/c": b""})
+        assert ([*database.children("/")], [*database.children("/a")]) == (["c"], [])
+
+
 def test_a_compacted_log_goes_on_from_its_snapshot() -> None:
     database = Database(durable(2, 2, *LOG))
     database.commit(z(2, 1))

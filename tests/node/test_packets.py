@@ -68,6 +68,13 @@ def test_snapshot_of_an_empty_tree_is_its_root() -> None:
     assert packets.decode_snapshot(stream) == {"/": b""}
 
 
+def test_a_snapshot_is_of_the_tree_as_it_is_now() -> None:
+    nodes = {"/": b"", "/a": b"1"}
+    for change in ({}, {"/a": b"2"}, {"/b": b""}, {"/a": b"1"}):
+        nodes.update(change)
+        assert packets.decode_snapshot(packets.encode_snapshot(nodes)) == nodes
+
+
 def test_snapshot_writes_missing_parents_before_their_children() -> None:
     stream = packets.encode_snapshot({"/a/b/c": b"1", "/a.x": b"2"})
     nodes = packets.decode_snapshot(stream)

@@ -28,6 +28,12 @@ def test_what_beats_a_better_vote_beats_the_lesser_one() -> None:
             assert beats(a, c)
 
 
+def test_a_ballot_repeats_another_only_if_they_are_equal() -> None:
+    ballots = [Ballot(*fields) for fields in product((0, 1), repeat=len(Ballot._fields))]
+    for a, b in product(ballots, [*ballots, None]):
+        assert a.repeats(b) == (a == b)
+
+
 def test_a_report_names_each_voter_with_its_ballot_in_the_order_of_sids() -> None:
     evidence = votes_evidence([(2, Ballot(3, z(1, 1), 4, 1, LOOKING, 0)), (1, Ballot(3, 0, 5, 2, LEADING, 2))])
     assert list(evidence.items()) == [
