@@ -4,7 +4,8 @@ Code that runs on hosts cannot import mypyc's decorators, and is easier to read 
 copy that is compiled.  Every line keeps its number, since a core that fails says where.
 
     ACK, PING = 3, 5        ->  ACK: Final = 3; PING: Final = 5      any other global is looked up at each use
-    class Send(Value):      ->  @mypyc_attr(acyclic=True, ...)       the garbage collector need not know of it
+    class Send(Value):      ->  @mypyc_attr(free_list_len=1)         the next one takes the memory of the last
+    @dataclass class Peer:  ->  class Peer: ... def __init__(...)    what `dataclass` generates is interpreted
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ import ast
 
 _IMPORTS = "; from typing import Final as _Final; from mypy_extensions import mypyc_attr as _mypyc_attr"
 
-_BY_BASE = {"Value": "acyclic=True, free_list_len=1", "Happening": "free_list_len=1"}
-"""Thousands of these are made in a run, and the next one can take the memory of the last."""
+_FREQUENT = ("Value", "Happening")
+"""Thousands of these are made in a run.  Do not hint `acyclic`: mypyc 2.5 then corrupts memory when it frees one that
+lies deep in other garbage."""
 
 
 def with_hints(text: str) -> str:
@@ -30,8 +32,31 @@ def with_hints(text: str) -> str:
             case ast.Assign([ast.Tuple(names)], ast.Tuple(values)) if statement.end_lineno == statement.lineno:
                 pairs = zip(map(ast.unparse, names), map(ast.unparse, values), strict=True)
                 lines[at] = "; ".join(f"{name}: _Final = {value}" for name, value in pairs)
-            case ast.ClassDef("Value"):
-                lines[at - 1] = "@_mypyc_attr(acyclic=True)"
-            case ast.ClassDef(bases=[ast.Name(base)]) if base in _BY_BASE and not lines[at - 1]:
-                lines[at - 1] = f"@_mypyc_attr({_BY_BASE[base]})"
+            case ast.ClassDef(decorator_list=[ast.Name("dataclass")]):
+                _spell_out(statement, lines)
+            case ast.ClassDef(bases=[ast.Name(base)]) if base in _FREQUENT and not lines[at - 1]:
+                lines[at - 1] = "@_mypyc_attr(free_list_len=1)"
     return "\n".join(lines) + "\n"
+
+
+def _spell_out(dataclass: ast.ClassDef, lines: list[str]) -> None:
+    """Writes `__init__` and `__eq__` into the empty lines after the class.  A field with a factory is no argument."""
+    arguments, values = [], {}
+    for field in dataclass.body:
+        if isinstance(field, ast.AnnAssign):
+            name = ast.unparse(field.target)
+            lines[field.lineno - 1] = f"    {name}: {ast.unparse(field.annotation)}"
+            match field.value:
+                case ast.Call(keywords=[ast.keyword("default_factory", factory)]):
+                    values[name] = f"{ast.unparse(factory)}()"
+                case _:
+                    values[name] = name
+                    arguments.append(ast.unparse(field))
+    assigned = "; ".join(f"self.{name} = {value}" for name, value in values.items())
+    equal = " and ".join([f"type(other) is {dataclass.name}", *(f"self.{name} == other.{name}" for name in values)])
+    end = dataclass.end_lineno or 0
+    if lines[end : end + 2] != ["", ""]:
+        raise SystemExit(f"compiled: two empty lines have to follow the dataclass {dataclass.name}")
+    lines[dataclass.lineno - 2] = ""
+    lines[end] = f"    def __init__(self, {', '.join(arguments)}) -> None: {assigned}"
+    lines[end + 1] = f"    def __eq__(self, other: object) -> bool: return {equal}"

@@ -10,8 +10,9 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
+from dataclasses import is_dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -41,7 +42,11 @@ def outcome(seed: int, bug: str) -> tuple[bool, Outcome]:
 
 @pytest.fixture(scope="module")
 def workers() -> Iterator[ProcessPoolExecutor]:
-    with make_processes(1) as pool:
+    """One process, which ends if compiled code writes outside of its objects."""
+    with pytest.MonkeyPatch.context() as patch, make_processes(1) as pool:
+        patch.setenv("PYTHONMALLOC", "debug")
+        pool.submit(os.getpid).result(DEADLINE_S)
+        patch.undo()
         yield pool
 
 
@@ -96,6 +101,20 @@ print(used, compiled.in_use(), world.__file__.endswith(".so"))
     assert said.stdout.split() == [str(used)] * 3
 
 
+def test_a_message_is_freed_safely_however_deep_it_lies_in_what_is_freed() -> None:
+    """Python puts off what lies 50 levels deep, and notes that in a header which `acyclic` classes of mypyc lack."""
+    code = """
+from harness.simulator import compiled
+assert compiled.use()
+from node.protocol.messages import QuorumPacket
+for depth in range(200):
+    nested = [QuorumPacket(1, zxid, None) for zxid in range(3)]
+    for _ in range(depth):
+        nested = [nested]
+"""
+    subprocess.run([sys.executable, "-X", "dev", "-c", code], timeout=DEADLINE_S, check=True)  # guards each block
+
+
 def test_the_command_check_takes_the_compiled_checkers_and_says_the_same() -> None:
     code = """
 import sys
@@ -119,8 +138,21 @@ finally:
 
 @pytest.mark.parametrize("module", compiled.MODULES)
 def test_hints_move_no_line_and_drop_no_statement(module: str) -> None:
-    def functions(text: str) -> list[tuple[int, str]]:
-        return [(one.lineno, ast.dump(one)) for one in ast.walk(ast.parse(text)) if isinstance(one, ast.FunctionDef)]
+    def functions(text: str) -> set[tuple[int, str]]:
+        return {(one.lineno, ast.dump(one)) for one in ast.walk(ast.parse(text)) if isinstance(one, ast.FunctionDef)}
 
     text = compiled._source(module).read_text()
-    assert functions(hints.with_hints(text)) == functions(text)
+    assert functions(hints.with_hints(text)) >= functions(text)
+
+
+def test_a_dataclass_that_is_spelt_out_has_the_same_fields_defaults_and_equality() -> None:
+    def made(text: str) -> tuple[object, ...]:
+        names: dict[str, Any] = {}
+        exec(text, names)
+        one, same, other = (names["Learning"](3, 10, epoch=epoch) for epoch in (5, 5, 6))
+        return vars(one), one == same, one == other, one.waiting is same.waiting, is_dataclass(one)
+
+    text = compiled._source("node.protocol.following").read_text()
+    fields, *alike, generated = made(text)
+    assert generated
+    assert made(hints.with_hints(text)) == (fields, *alike, False)
