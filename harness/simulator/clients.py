@@ -30,10 +30,11 @@ TIMEOUT_MS = 10_000
 class _Call:
     """A request that waits for its reply: `done(error)` is told once; None: nobody knows."""
 
-    __slots__ = ("done", "over", "process")
+    __slots__ = ("done", "over", "process", "session")
 
-    def __init__(self, process: SimulatedProcess, done: Callable[[int | None], None]) -> None:
+    def __init__(self, process: SimulatedProcess, session: int, done: Callable[[int | None], None]) -> None:
         self.process = process
+        self.session = session
         self.done = done
         self.over = False
 
@@ -84,7 +85,7 @@ class SimulatedClients:
     ) -> None:
         """Hand a request to a server; `done` is told its error code (0 is well), or None when nobody knows."""
         cxid = self.new_cxid()
-        call = self.calls[cxid] = _Call(process, done)
+        call = self.calls[cxid] = _Call(process, session, done)
         self.world.at(self.world.now + DEADLINE, self.end, cxid, None)
         wall_ms = process.host.clock.read(self.world.now) // MS
         self.world.tell(process, ClientRequest(session, cxid, kind, payload, wall_ms))
@@ -98,7 +99,9 @@ class SimulatedClients:
             call.end(error)
 
     def on_reply(self, process: SimulatedProcess, reply: Reply) -> None:
-        self.end(reply.cxid, None if reply.error == packets.CONNECTION_LOSS else reply.error)
+        call = self.calls.get(reply.cxid)
+        if call is not None and call.session == reply.session:
+            self.end(reply.cxid, None if reply.error == packets.CONNECTION_LOSS else reply.error)
 
     def on_stopped_serving(self, process: SimulatedProcess) -> None:
         """Its sessions are closed, and what they asked for has an unknown outcome."""
@@ -237,7 +240,7 @@ class _SimulatedWorker:
         value = clients.random.randint(max(1, last + 1 - RECENT), last)
         self.begin("read", [value, None])
         read = _Read(self, clients.new_cxid(), value)
-        call = clients.calls[read.cxid] = _Call(process, read.done)
+        call = clients.calls[read.cxid] = _Call(process, self.session, read.done)
         clients.world.tell(process, ClientRead(read.answer))
         if not call.over:
             clients.world.at(clients.world.now + DEADLINE, clients.end, read.cxid, None)

@@ -160,7 +160,7 @@ def build() -> None:
     extensions = mypycify(sources, opt_level="3", debug_level="0", multi_file=True, target_dir=str(making / "c"))
     for extension in extensions:  # calls go straight to their functions, and not by the linker's table
         extension.extra_compile_args = [*extension.extra_compile_args, "-fno-semantic-interposition", "-fno-plt"]
-        extension.extra_compile_args += ["-fno-stack-protector", "-include", str(_SLOTS)]
+        extension.extra_compile_args += ["-include", str(_SLOTS)]
         extension.extra_link_args = ["-Wl,-Bsymbolic"]
     command = Distribution({"ext_modules": extensions}).get_command_obj("build_ext")
     command.build_lib, command.build_temp, command.parallel = str(making), str(making / "o"), os.cpu_count()

@@ -16,7 +16,7 @@ _IMPORTS = "; from typing import Final as _Final; from mypy_extensions import my
 
 _FREQUENT = ("Value", "Happening")
 """Thousands of these are made in a run.  Do not hint `acyclic`: mypyc 2.5 then corrupts memory when it frees one that
-lies deep in other garbage."""
+lies deep in other garbage.  And no `__del__` may make one: a freed object is offered again before it is cleared."""
 
 
 def with_hints(text: str) -> str:
@@ -32,16 +32,24 @@ def with_hints(text: str) -> str:
             case ast.Assign([ast.Tuple(names)], ast.Tuple(values)) if statement.end_lineno == statement.lineno:
                 pairs = zip(map(ast.unparse, names), map(ast.unparse, values), strict=True)
                 lines[at] = "; ".join(f"{name}: _Final = {value}" for name, value in pairs)
-            case ast.ClassDef(decorator_list=[ast.Name("dataclass")]):
+            case ast.ClassDef(decorator_list=[ast.Name("dataclass")], bases=[], body=body) if _are_fields(body):
                 _spell_out(statement, lines)
             case ast.ClassDef(bases=[ast.Name(base)]) if base in _FREQUENT and not lines[at - 1]:
                 lines[at - 1] = "@_mypyc_attr(free_list_len=1)"
     return "\n".join(lines) + "\n"
 
 
+def _are_fields(body: list[ast.stmt]) -> bool:
+    return all(isinstance(statement, ast.AnnAssign | ast.Expr) for statement in body)
+
+
 def _spell_out(dataclass: ast.ClassDef, lines: list[str]) -> None:
-    """Writes `__init__` and `__eq__` into the empty lines after the class.  A field with a factory is no argument."""
-    arguments, values = [], {}
+    """Writes `__init__` and `__eq__` into the empty lines after the class.  It has no `__repr__` then.
+
+    The arguments end before the first field with a factory.  The build fails if a caller gives more.
+    """
+    arguments: list[str] = []
+    values: dict[str, str] = {}
     for field in dataclass.body:
         if isinstance(field, ast.AnnAssign):
             name = ast.unparse(field.target)
@@ -49,6 +57,8 @@ def _spell_out(dataclass: ast.ClassDef, lines: list[str]) -> None:
             match field.value:
                 case ast.Call(keywords=[ast.keyword("default_factory", factory)]):
                     values[name] = f"{ast.unparse(factory)}()"
+                case ast.expr() as default if len(arguments) < len(values):
+                    values[name] = ast.unparse(default)
                 case _:
                     values[name] = name
                     arguments.append(ast.unparse(field))

@@ -22,7 +22,6 @@ from node.protocol.events import Durable
 from node.protocol.messages import Txn
 from node.wire import packets
 from node.wire.jute import Reader, WireError
-from node.wire.packets import decode_create_txn
 
 
 class Database:
@@ -39,7 +38,8 @@ class Database:
         self.committed_zxid = durable.snapshot_zxid
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Database) and vars(self) == vars(other)
+        """Whether a client has asked for children makes no difference."""
+        return isinstance(other, Database) and {**vars(self), "_children": None} == {**vars(other), "_children": None}
 
     __hash__ = None  # type: ignore[assignment]
 
@@ -141,12 +141,13 @@ def apply(nodes: Dict[str, bytes], txn: Txn) -> str:
     path = ""
     try:
         if txn.type in (packets.CREATE, packets.CREATE2):
-            create = decode_create_txn(txn.record)
+            create = packets.decode_create_txn(txn.record)
             path = create.path
             nodes[path] = create.data
         elif txn.type == packets.DELETE:
             path = packets.decode_path(txn.record)
-            nodes.pop(path, None)
+            if nodes.pop(path, None) is None:
+                return ""
         elif txn.type == packets.SET_DATA:
             reader = Reader(txn.record, "SetDataTxn")
             path = reader.string("path")

@@ -240,7 +240,8 @@ def _show(  # noqa: PLR0912 - a shape for each kind of value
             _show(shown, f"{path}.{name}", name, getattr(value, name), origin_ns)
     elif hasattr(value, "__dict__"):
         for name, part in vars(value).items():
-            _show(shown, f"{path}.{name}", name, part, origin_ns)
+            if not name.startswith("_"):
+                _show(shown, f"{path}.{name}", name, part, origin_ns)
     elif isinstance(value, list):
         shown[path] = _listed(leaf, value)
     elif isinstance(value, (set, frozenset)):

@@ -24,6 +24,10 @@ ERROR, CREATE_SESSION, CLOSE_SESSION = -1, -10, -11
 OK, UNIMPLEMENTED, MARSHALLING_ERROR, BAD_ARGUMENTS = 0, -6, -5, -8
 NO_NODE, NODE_EXISTS, CONNECTION_LOSS = -101, -110, -4
 
+RECORD_CACHED_MAX, TREE_CACHED_MAX = 256, 65_536
+"""All the servers of a simulated ensemble decode the same records and encode the same trees, so the last few are
+cached.  Only those up to this many bytes are: a cache of large ones held hundreds of megabytes on a host."""
+
 OPEN_ACL = ((31, "world", "anyone"),)
 """ZooDefs.Ids.OPEN_ACL_UNSAFE, the only ACL that a node of ours has."""
 
@@ -88,13 +92,18 @@ def encode_txn(txn: Txn) -> bytes:
     return _TXN_HEADER.pack(txn.session, txn.cxid, txn.zxid, txn.time_ms, txn.type) + txn.record
 
 
-@lru_cache(maxsize=16)
 def decode_txn(data: Optional[bytes]) -> Txn:
-    """Remembered for a while, as `decode_create_txn` is."""
     if data is None or len(data) < 32:
         raise WireError("transaction: %s bytes are no TxnHeader" % (None if data is None else len(data)))
+    return _cached_txn(data) if len(data) <= RECORD_CACHED_MAX else _txn(data)
+
+
+def _txn(data: bytes) -> Txn:
     session, cxid, zxid, time_ms, type_ = _TXN_HEADER.unpack_from(data)
     return Txn(zxid, session, cxid, time_ms, type_, data[32:])
+
+
+_cached_txn = lru_cache(maxsize=16)(_txn)
 
 
 class Request(NamedTuple):
@@ -153,13 +162,12 @@ def encode_create_txn(txn: CreateTxn) -> bytes:
     )
 
 
-@lru_cache(maxsize=256)
 def decode_create_txn(record: bytes) -> CreateTxn:
-    """A digest after the record (3.6 and later) is left unread.
+    """A digest after the record (3.6 and later) is left unread."""
+    return _cached_create_txn(record) if len(record) <= RECORD_CACHED_MAX else _create_txn(record)
 
-    Remembered for a while: a leader looks at a record when it prepares and when it commits it, and all the servers of a
-    simulated ensemble at the same one.
-    """
+
+def _create_txn(record: bytes) -> CreateTxn:
     reader = Reader(record, "CreateTxn")
     return CreateTxn(
         reader.string("path"),
@@ -168,6 +176,9 @@ def decode_create_txn(record: bytes) -> CreateTxn:
         reader.boolean("ephemeral"),
         reader.int32("parentCVersion"),
     )
+
+
+_cached_create_txn = lru_cache(maxsize=256)(_create_txn)
 
 
 def encode_error_txn(error: int) -> bytes:
@@ -187,13 +198,17 @@ def encode_snapshot(nodes: Dict[str, bytes]) -> bytes:
 
     The root is "/" in `nodes` ("" on the wire); it and other missing parents are written with empty data.
     """
-    return _encode_nodes(tuple(nodes), tuple(nodes.values()))
+    if sum(len(path) + len(data) for path, data in nodes.items()) > TREE_CACHED_MAX:
+        return _snapshot(nodes)
+    return _cached_snapshot(tuple(nodes), tuple(nodes.values()))
 
 
 @lru_cache(maxsize=2)
-def _encode_nodes(paths: Tuple[str, ...], values: Tuple[bytes, ...]) -> bytes:
-    """Remembered for a while: all the servers of a simulated ensemble take the same snapshots."""
-    nodes = dict(zip(paths, values))
+def _cached_snapshot(paths: Tuple[str, ...], values: Tuple[bytes, ...]) -> bytes:
+    return _snapshot(dict(zip(paths, values)))
+
+
+def _snapshot(nodes: Dict[str, bytes]) -> bytes:
     missing = {"/"}.difference(nodes)
     siblings_of = ""
     for path in nodes:

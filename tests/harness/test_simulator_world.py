@@ -7,14 +7,17 @@ from typing import Any
 import pytest
 
 from harness.simulator.carriers import Delayed
+from harness.simulator.clients import SimulatedClients
 from harness.simulator.clock import MS, SECOND, SimulatedClock
 from harness.simulator.ground import SimulatedProcess
 from harness.simulator.knobs import Knobs
 from harness.simulator.network import WINDOW
+from harness.simulator.recorder import MemoryRecorder
 from nemesis.faults import KINDS, Fault
 from node.agent.storage import ACCEPTED, CURRENT
-from node.protocol.events import AppendTxns, Dial, Effect, HangUp, Lost, Received, StoreEpoch, TimerDue
+from node.protocol.events import AppendTxns, Dial, Effect, HangUp, Lost, Received, Reply, StoreEpoch, TimerDue
 from node.protocol.messages import ELECTION, PING, QuorumPacket, Txn
+from node.wire.packets import SYNC_OP
 from tests.harness.simulated import Ensemble
 
 # ---- links -----------------------------------------------------------------------------------------------------------
@@ -448,3 +451,18 @@ def test_a_server_that_is_started_while_it_is_paused_begins_when_that_is_over() 
     del host.paused["p"]
     ensemble.world.resume(host)
     assert isinstance(host.process, SimulatedProcess)
+
+
+# ---- clients ---------------------------------------------------------------------------------------------------------
+
+
+def test_a_reply_to_another_session_does_not_answer_a_client() -> None:
+    ensemble = Ensemble()
+    process = ensemble.process(ensemble.settle())
+    clients = SimulatedClients(ensemble.world, MemoryRecorder(lambda: 0), Knobs(), 1)
+    answers: list[int | None] = []
+    ensemble.world.pause(process.host)
+    clients.ask(process, 7, SYNC_OP, b"", answers.append)
+    for session, answered in ((8, []), (7, [0])):
+        clients.on_reply(process, Reply(session, clients.cxid, SYNC_OP, 0, 0, b""))
+        assert answers == answered

@@ -40,16 +40,27 @@ def test_children_follow_the_tree_whenever_they_are_first_asked_for() -> None:
     create_a, create_b = (packets.encode_create_txn(packets.CreateTxn(path, b"")) for path in ("/a", "/a/b"))
     records = [(packets.CREATE, create_a), (packets.CREATE, create_b), (packets.DELETE, packets.encode_path("/a/b"))]
     log = tuple(Txn(zxid, 1, zxid, 0, kind, record) for zxid, (kind, record) in enumerate(records, 1))
+    unasked = Database(Durable(0, 0, 0, b"", log))
+    unasked.commit(3)
     for first_asked in (1, 2, 3):
         database = Database(Durable(0, 0, 0, b"", log))
         for zxid, of_a in enumerate([[], ["b"], []], 1):
             database.commit(zxid)
             if zxid >= first_asked:
                 assert ([*database.children("/")], [*database.children("/a")]) == (["a"], of_a)
+        assert database == unasked
         database.truncate(2)
         assert [*database.children("/a")] == ["b"]
         database.restore(9, {"/": b"", "/c": b""})
         assert ([*database.children("/")], [*database.children("/a")]) == (["c"], [])
+
+
+def test_to_delete_a_node_that_is_not_there_takes_no_child_away() -> None:
+    deletion = Txn(1, 1, 1, 0, packets.DELETE, packets.encode_path("a"))
+    database = Database(Durable(0, 0, 0, packets.encode_snapshot({"/a": b""}), (deletion,)))
+    assert [*database.children("/")] == ["a"]
+    database.commit(1)
+    assert [*database.children("/")] == ["a"]
 
 
 def test_a_compacted_log_goes_on_from_its_snapshot() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -73,6 +74,18 @@ def test_a_snapshot_is_of_the_tree_as_it_is_now() -> None:
     for change in ({}, {"/a": b"2"}, {"/b": b""}, {"/a": b"1"}):
         nodes.update(change)
         assert packets.decode_snapshot(packets.encode_snapshot(nodes)) == nodes
+
+
+def test_no_cache_holds_on_to_a_large_record_or_tree() -> None:
+    value = bytes(packets.TREE_CACHED_MAX)
+    record = packets.encode_create_txn(packets.CreateTxn("/a", value))
+    data = packets.encode_txn(Txn(1, 1, 1, 0, packets.CREATE, record))
+    before = [sys.getrefcount(value), sys.getrefcount(record), sys.getrefcount(data)]
+    packets.encode_snapshot({"/a": value})
+    packets.decode_create_txn(record)
+    packets.decode_txn(data)
+    after = [sys.getrefcount(value), sys.getrefcount(record), sys.getrefcount(data)]
+    assert after == before
 
 
 def test_snapshot_writes_missing_parents_before_their_children() -> None:
