@@ -30,6 +30,7 @@ from harness.explore.waiting import CONVERGENCE_MS, NEVER_MS
 from harness.results import exits
 from harness.results import folder as folders
 from harness.runs import signals
+from harness.simulator.bug_names import check_bug
 from harness.simulator.sweep import ClusterGone
 from node import bugs
 from node.protocol.server import Server
@@ -46,7 +47,7 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic in new version
     name = "size"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        found = re.fullmatch(r"([0-9]{1,6})([MGT])", str(value))
+        found = re.fullmatch(r"([0-9]{1,6})([MGT])B?", str(value))
         if found is None:
             self.fail(f"{value} is not an amount of memory, such as 500M or 4G", param, ctx)
         return int(found[1]) << _UNITS[found[2]]
@@ -113,14 +114,14 @@ def explore(
         for name in (*ExplorationBounds._fields, "bug"):
             if _is_given(ctx, name):
                 raise UsageError(f"--{name}: the exploration in {resume} has its own", remedy=f"Leave out --{name}.")
-    elif bug and bug not in bugs.names():
-        raise UsageError(f"--bug {bug}: there is no such bug", remedy=f"There are: {', '.join(bugs.names())}.")
+    else:
+        check_bug(bug, "")
     if scheduler and _is_given(ctx, "jobs"):
         raise UsageError("--jobs: with --scheduler, each worker of the cluster is one job", remedy="Leave out --jobs.")
     place = _place(jobs, scheduler)
     try:
         if resume is not None:
-            exploration = _load(resume, place)
+            exploration = _load(resume, place, reorderings)
         else:
             bounds = ExplorationBounds(servers, crashes, partitions, epochs, writes)
             exploration = Exploration(Ensembles(bounds, bugs.load(bug) if bug else Server, bug), place)
@@ -153,11 +154,18 @@ def _is_given(ctx: click.Context, name: str) -> bool:
     return ctx.get_parameter_source(name) not in (None, click.core.ParameterSource.DEFAULT)
 
 
-def _load(file: Path, place: Place) -> Exploration:
+def _load(file: Path, place: Place, reorderings: int | None) -> Exploration:
     try:
-        return Exploration.load(file, place)
+        exploration = Exploration.load(file, place)
     except OSError as error:
         raise UsageError(f"{file}: cannot be read: {error.strerror}") from None
+    if reorderings is not None and reorderings < exploration.reorderings:
+        exploration.close()
+        raise UsageError(
+            f"--reorderings {reorderings}: the exploration in {file} is already past that",
+            remedy=f"Give {exploration.reorderings} or more, or leave it out.",
+        )
+    return exploration
 
 
 class _ExplorationWatch:
@@ -202,7 +210,7 @@ class _ExplorationWatch:
             self.interrupted_at = time.monotonic()
             if not self.quiet:  # not by `print`: the signal may have come in the middle of one
                 with contextlib.suppress(OSError):
-                    os.write(2, f"saving; to give up, press Ctrl-C again after {GIVE_UP_S:g} s\n".encode())
+                    os.write(2, f"saving; to quit without saving, press Ctrl-C after {GIVE_UP_S:g} s\n".encode())
         elif time.monotonic() - self.interrupted_at > GIVE_UP_S:
             signals.interrupt(number, frame)
 
@@ -227,9 +235,8 @@ class _ExplorationWatch:
         levels, self.levels_said = it.growth[self.levels_said :], len(it.growth)
         return [
             *[f"complete for {_orders(level.reorderings)}: {counted(level.states, 'state')}" for level in levels[-1:]],
-            f"{counted(it.states, 'state')}, {it.waiting} waiting, depth {it.depth}, "
-            f"{counted(it.reorderings, 'reordering')}, {it.transitions / (it.seconds or 1):.0f} transitions/s, "
-            f"{it.memory >> 20} MB",
+            f"{counted(it.states, 'state')}, {it.waiting} waiting, {counted(it.reorderings, 'reordering')} "
+            f"at depth {it.depth}, {it.transitions / (it.seconds or 1):.0f} transitions/s, {it.memory >> 20} MB",
         ]
 
 

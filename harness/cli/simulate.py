@@ -24,6 +24,7 @@ from harness.results.explained import Explained
 from harness.results.rerun import rerun_command
 from harness.simulator import ensembles, summary
 from harness.simulator.branching import RunRecipe
+from harness.simulator.bug_names import check_bug
 from harness.simulator.catalogue import SIZES, Found, find, planted, search
 from harness.simulator.guided.search import RUNS
 from harness.simulator.knobs import Branch, draw_knobs
@@ -33,7 +34,6 @@ from harness.simulator.source_run import Given
 from harness.simulator.source_run import given as given_by
 from harness.simulator.sweep import Sweep, SweepSpec, SweepTally, counts_as, wilson
 from nemesis.schedule import SEED_MAX, ScheduleError
-from node import bugs
 
 KEPT_MAX = 10
 """Folders of failing seeds that a sweep keeps; the others are named, with the command that repeats them."""
@@ -79,7 +79,7 @@ KEPT_MAX = 10
 @click.option(
     "--branches",
     metavar="12.5:7,30:2",
-    help="Switch to these random seeds at these times, to repeat a run that a search found.",
+    help="Switch to these random seeds at these times, so that the run goes on differently.",
 )
 @click.option(
     "--explain/--no-explain",
@@ -151,10 +151,7 @@ def simulate_command(
         bool(guided),
     )
     ensembles.check(spec.servers, settings)
-    if spec.bug and spec.bug != "all" and spec.bug not in bugs.names():
-        raise UsageError(
-            f"--bug {spec.bug}: there is no such bug", remedy=f"There are: {', '.join(bugs.names())}, all."
-        )
+    check_bug(spec.bug, "", "all")
     if spec.bug == "all" and (seed is not None or until is not None or scheduler):
         raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
     if spec.bug not in ("", "all") and seed is None:

@@ -245,7 +245,7 @@ class Exploration:
             begin = _begin()
             if file.read(len(begin)) != begin:
                 raise UsageError(
-                    "another version of Onethrone saved this exploration, or it is none",
+                    "this is not an exploration that this version of Onethrone saved",
                     where=str(path),
                     remedy="Explore again from the start.",
                 )

@@ -21,8 +21,8 @@ from checker.verdict import Verdict, check, conclude
 from harness import UsageError
 from harness.replay.server import JOURNAL, Difference, Records, Replayed, replay_host
 from harness.results import files
+from harness.simulator.bug_names import check_bug
 from nemesis.wording import listed
-from node import bugs
 from node.agent import agent
 
 EVENTS = "events.jsonl"
@@ -252,8 +252,6 @@ def _judge_again(replay: Replay, history: History) -> None:
 
 def known_bug(name: str | None) -> str | None:
     """The name of a core for `bug`: "none" is the correct one.  Raises UsageError."""
-    if name is None or name in bugs.names():
-        return name
-    if name == "none":
-        return ""
-    raise UsageError(f"--bug {name}: there is no such bug; there are: none, {', '.join(bugs.names())}")
+    if name is not None:
+        check_bug(name, "none")
+    return "" if name == "none" else name

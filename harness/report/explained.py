@@ -25,9 +25,11 @@ def why(folder: Path | None, end: int) -> dict[str, Any]:
 
 
 def _drawn(turned: TurningPoint, end: int) -> dict[str, Any]:
-    """The share of failing continuations, as a polyline over the whole run, which stays at the top from the violation
-    on."""
-    points = [*turned.points, (max(end, turned.points[-1][0]), turned.seeds)]
+    """The share of failing continuations, as a polyline that ends soon after all of them fail."""
+    rose = turned.after > turned.before
+    if rose:
+        end = min(end, max(turned.at, turned.inevitable_at) * 5 // 4)
+    points = [*(point for point in turned.points if point[0] < end), (end, turned.seeds)]
     line = " ".join(
         f"{WIDTH * at / max(end, 1):.1f},{HEIGHT * (1 - failing / turned.seeds):.1f}" for at, failing in points
     )
@@ -37,7 +39,9 @@ def _drawn(turned: TurningPoint, end: int) -> dict[str, Any]:
         "step": visible(turned.step),
         "width": WIDTH,
         "height": HEIGHT,
-        "rose": turned.after > turned.before,
+        "rose": rose,
+        "inevitable_at": turned.inevitable_at,
+        "end": end,
     }
 
 

@@ -34,6 +34,12 @@ class TurningPoint(msgspec.Struct, frozen=True):
     step: str
     """In words."""
 
+    @property
+    def inevitable_at(self) -> int:
+        """The first point from which on every continuation failed.  It may come after the step."""
+        escaped = max((at for at, failing in self.points if failing < self.seeds), default=-1)
+        return min((at for at, _ in self.points if at > escaped), default=escaped)
+
 
 class FirstDifference(msgspec.Struct, frozen=True):
     """The first difference from the nearest run that passes (`harness.simulator.passing_run`).
@@ -63,15 +69,19 @@ class Explained(msgspec.Struct, frozen=True):
         lines = []
         turned, other = self.turning_point, self.difference
         if turned is not None and turned.after > turned.before:
-            lines.append(
-                f"inevitable from {turned.at / 1e9:.3f} s on: {turned.step}"
-                f" (before it {turned.before} of {turned.seeds} other seeds failed, after it {turned.after})"
-            )
+            certain = turned.inevitable_at <= turned.at
+            lines += [
+                f"{'inevitable' if certain else 'more likely'} from {turned.at / 1e9:.3f} s on: {turned.step}",
+                f"  with the same faults to come, {turned.before} of {turned.seeds} other seeds failed before this "
+                f"step, and {turned.after} after it",
+            ]
+            if not certain:
+                lines.append(f"inevitable by {turned.inevitable_at / 1e9:.3f} s: from there on all of them failed")
         elif turned is not None and turned.before == turned.seeds:
             lines.append(f"inevitable from the start: with these faults, {turned.seeds} of {turned.seeds} seeds failed")
         if other is not None:
             lines.append(f"first difference from the run {other.passing}, which passes, at {other.at / 1e9:.3f} s:")
-            lines += [f"  here {other.here}", f"  there {other.there}"]
+            lines += [f"  here: {other.here}", f"  there: {other.there}"]
         return lines
 
     def write(self, folder: Path) -> None:

@@ -147,7 +147,7 @@ def _check(was: Given, run: Path, promise: str) -> None:
     if not registry.simulated(was.system):
         raise UsageError(f"{run}: the simulator has no {was.system}: only runs of onethrone's own server are shrunk")
     if was.bug and was.bug not in bugs.names():
-        raise UsageError(f"{run}: there is no bug {was.bug!r}", remedy=f"There are: {', '.join(bugs.names())}.")
+        raise UsageError(f"{run}: there is no bug {was.bug!r}", remedy="docs/bugs.md lists all planted bugs.")
     results = run / "results.json"
     judged = run.is_dir() and results.exists()
     if judged and broken_in(results) is None:

@@ -236,7 +236,7 @@ def _calmer_world(search: Search) -> None:
         return
     for name in turned(search.best.knobs):
         knobs = msgspec.structs.replace(search.best.knobs, **{name: getattr(Knobs(), name)})
-        search.took(search.turned(knobs, f"a world with an ordinary {name}"))
+        search.took(search.turned(knobs, f"the usual value for the knob {name}"))
 
 
 def _simpler_faults(search: Search) -> None:
@@ -273,7 +273,7 @@ def _shorter_run(search: Search) -> None:
 def _shorter_acts(search: Search) -> None:
     """Less time to converge in.  A correct server needs some of it, and that is the predicate's to know."""
     schedule = search.best.schedule
-    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, smaller.everyone_at, "a shorter act one")
+    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, smaller.everyone_at, "a shorter majority phase")
     schedule = search.best.schedule
     _lower(search, schedule.duration_s, schedule.everyone_at_s, smaller.end_at, "a shorter act two")
 

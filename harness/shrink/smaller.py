@@ -121,7 +121,7 @@ def shapes(schedule: Schedule, id_: str) -> Steps:
 def targets(schedule: Schedule, id_: str) -> Steps:
     old = fault(schedule, id_)
     for word in SIMPLE_TARGETS[old.when is None : _rank(old.targets, SIMPLE_TARGETS)] if old.targets else ():
-        yield _with_fault(schedule, old, targets=word), f"{id_} hits {word}"
+        yield _with_fault(schedule, old, targets=word), f"{id_} is aimed at {word!r}"
 
 
 def triggers(schedule: Schedule, id_: str) -> Steps:
@@ -145,7 +145,7 @@ def ends(schedule: Schedule, id_: str) -> Steps:
     old = fault(schedule, id_)
     if old.for_s is None and schedule.majority_at_s > old.at_s:
         for_s = round(schedule.majority_at_s - old.at_s, 3)
-        yield _with_fault(schedule, old, for_s=for_s), f"{id_} is over when act one begins"
+        yield _with_fault(schedule, old, for_s=for_s), f"{id_} is over when the storm is"
 
 
 def params(schedule: Schedule, id_: str, name: str) -> Steps:
@@ -211,7 +211,8 @@ def rounder(schedule: Schedule, id_: str) -> Steps:
     old = fault(schedule, id_)
     for decimals in (0, 1, 2):
         by = 10**decimals
-        yield _with_fault(schedule, old, at_s=int(old.at_s * by) / by), f"{id_} starts at {decimals} decimals"
+        at_s = int(old.at_s * by) / by
+        yield _with_fault(schedule, old, at_s=at_s), f"{id_} starts at {at_s:g} s"
 
 
 def between(low: float, high: float) -> float | None:

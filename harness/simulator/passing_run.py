@@ -102,4 +102,4 @@ def _does(op: Op) -> tuple[Any, ...]:
 
 
 def _words(op: Op | None) -> str:
-    return "it stays as it is until the run ends" if op is None else f"{in_words(op)}, at {op.time / 1e9:.3f} s"
+    return "it reports nothing more" if op is None else f"{in_words(op)}, at {op.time / 1e9:.3f} s"

@@ -91,6 +91,35 @@ def test_once_the_server_was_killed_its_epoch_is_forgotten_in_every_world() -> N
     assert turning_point.failures(RECIPE, round((KILL_AT_S + 1.5) * SECOND), promise) == turning_point.SEEDS
 
 
+@pytest.mark.parametrize(
+    ("failing", "first", "last"),
+    [
+        ((2, 10, 10, 10), "inevitable from 2.000 s on: n3 starts", "and 10 after it"),
+        ((2, 8, 10, 10), "more likely from 2.000 s on: n3 starts", "inevitable by 3.000 s"),
+        ((2, 10, 9, 10), "more likely from 2.000 s on: n3 starts", "inevitable by 4.000 s"),
+    ],
+)
+def test_a_failure_is_called_inevitable_only_where_no_later_continuation_escaped(
+    failing: tuple[int, ...], first: str, last: str
+) -> None:
+    points = tuple((second * SECOND, count) for second, count in enumerate(failing, 1))
+    turned = explained.TurningPoint("votes", 10, points, failing[0], failing[1], 2 * SECOND, 7, "n3 starts")
+    lines = explained.Explained(turned, None).in_words()
+    assert lines[0] == first
+    assert last in lines[-1]
+
+
+def test_the_report_shows_the_turning_point_and_links_to_the_run_that_passes(tmp_path: Path) -> None:
+    found = explain.explain(RECIPE, RECIPE.run(keep=tmp_path), tmp_path, 1)
+    page = (tmp_path / "report.html").read_text()
+    assert found.difference is not None
+    assert 'href="#turned"' in page
+    assert 'id="turned"' in page
+    assert "The first difference from the run without f1 (kill), which passes" in page
+    assert 'href="passing/report.html' in page
+    assert (tmp_path / "passing" / "report.html").exists()
+
+
 # ---- the first difference --------------------------------------------------------------------------------------------
 
 
@@ -130,7 +159,7 @@ def test_the_difference_that_came_first_is_told_and_may_be_silence() -> None:
     found = passing_run.first_difference(here, there, "without f3")
     assert found is not None
     assert (found.server, found.at, found.op, found.other_op) == ("n2", 5, None, 2)
-    assert found.here == "it stays as it is until the run ends"
+    assert found.here == "it reports nothing more"
 
 
 # ---- the file --------------------------------------------------------------------------------------------------------

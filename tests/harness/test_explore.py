@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import json
 import random
@@ -275,12 +276,24 @@ def test_an_exploration_out_of_memory_is_unknown_and_says_how_to_continue(
     assert capsys.readouterr().out.startswith("Complete within these bounds: 2 servers")
 
 
+def test_an_exploration_is_not_continued_with_fewer_reorderings_than_it_has_begun(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with contextlib.closing(Exploration(Ensembles(ExplorationBounds(3, 0, 0, 2, 0), Server, ""))) as exploration:
+        exploration.run(lambda choices: False, lambda: exploration.reorderings < 2)
+        exploration.save(tmp_path / "saved")
+    assert explore("--resume", tmp_path / "saved", "--reorderings", 1, "--results", tmp_path) == 254
+    assert "Give 2 or more" in capsys.readouterr().err
+    assert explore("--resume", tmp_path / "saved", "--reorderings", 2, "--results", tmp_path) == 0
+
+
 @pytest.mark.parametrize(
     ("words", "why"),
     [
         (("--bug", "none-such"), "there is no such bug"),
+        (("--bug", "forgets-epok"), "Did you mean forgets-epoch?"),
         (("--memory", "much"), "not an amount of memory"),
-        (("--resume", __file__), "another version of Onethrone saved this exploration"),
+        (("--resume", __file__), "not an exploration that this version of Onethrone saved"),
         (("--resume", __file__, "--crashes", "1"), "has its own"),
         (("--resume", "/none/such"), "cannot be read"),
         (("--scheduler", "tcp://127.0.0.1:9", "--jobs", "2"), "Leave out --jobs"),
