@@ -28,7 +28,6 @@ NEEDS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a 
 _BOOT = """
 mount --bind "$1" code; mount --bind "$2" packages; mount --bind var-tmp /var/tmp; mount -t tmpfs none /dev/shm
 ip link set lo up
-echo up
 exec env --ignore-signal=CHLD cat
 """
 
@@ -99,7 +98,9 @@ def sandbox(*, ordinary: bool = False) -> Iterator[Sandbox]:
         own = ["unshare", "--pid", "--fork", "--kill-child", "--mount", "--mount-proc", "--net"]
         first = _start([*own, "sh", "-ec", "\n".join([*boot, _BOOT]), "sh", str(ROOT), sysconfig.get_path("purelib")])
         try:
+            assert first.stdin is not None
             assert first.stdout is not None
+            print("up", file=first.stdin, flush=True)  # until `cat` repeats it, process 1 has another name
             assert first.stdout.readline() == "up\n"
             enter = ["nsenter", "-t", str(first.pid), "-m", "-n", f"--pid=/proc/{first.pid}/ns/pid_for_children"]
             yield Sandbox(home, enter, become, python)
