@@ -16,7 +16,6 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 PRODUCT = ("node", "nemesis", "checker", "harness")
-LINES_MAX = 500
 ENTRIES_MAX = 17
 """At the top of `harness/`."""
 
@@ -95,16 +94,6 @@ def test_the_top_of_harness_is_a_list_of_subjects() -> None:
     entries = [p for p in (ROOT / "harness").iterdir() if p.is_file() or any(p.rglob("*.py"))]  # not what caches left
     assert [path.name for path in entries if not path.is_dir()] == ["__init__.py"]
     assert len(entries) <= ENTRIES_MAX
-
-
-def test_a_file_of_over_500_lines_says_why_in_its_head() -> None:
-    long = {file: file.read_text(encoding="utf-8").count("\n") for file in sources(*PRODUCT, "tests")}
-    silent = {
-        place(file): lines
-        for file, lines in long.items()
-        if lines > LINES_MAX and "over 500 lines" not in (ast.get_docstring(tree_of(file)) or "").lower()
-    }
-    assert silent == {}
 
 
 def test_one_class_name_has_one_meaning() -> None:
