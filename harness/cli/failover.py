@@ -20,7 +20,9 @@ from harness.plan.schema import Plan, system_of
 from harness.plan.settings import with_settings
 from harness.results import exits
 from harness.results import folder as folders
-from harness.systems.base import Grouped
+from harness.systems import registry
+from harness.systems.base import Ensemble, Grouped
+from harness.systems.notation import EnsembleSpec
 
 if TYPE_CHECKING:
     from harness.runs.failover.measuring import FailoverPlan
@@ -30,8 +32,6 @@ NAME = "failover"
 
 ROUNDS, ROUNDS_MAX = 20, 10_000
 """The default of --rounds, and its maximum."""
-
-EXAMPLE = "etcd/election_ms=500"
 
 _OF_THE_BEGINNING = ("system", "faults", "hosts", "ssh_config", "ssh")
 """Options that a measurement keeps when it goes on."""
@@ -44,7 +44,7 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
     "--system",
     metavar="A,B,C",
     default="onethrone",
-    help=f"Measure these systems. Append a version (nats@2.12.3) or settings ({EXAMPLE}).",
+    help="Measure these systems, each written as for `run`: etcd,nats@2.12.3,etcd/election_ms=500,./thing.toml.",
     shell_complete=systems.complete,
 )
 @click.option(
@@ -114,7 +114,7 @@ def failover(
     else:
         on = on_hosts(HostsPlan(), provisioners.parse(hosts, ssh_config))
         on = msgspec.structs.replace(on, ssh=ssh or on.ssh)
-        plan = _asked(system.split(","), faults.split(","), rounds or ROUNDS, Plan(hosts=on))
+        plan = _asked(system, faults.split(","), rounds or ROUNDS, Plan(hosts=on))
     check(plan, before)
     plan = plan._replace(
         targets=tuple(
@@ -139,31 +139,33 @@ def failover(
     return exits.of(found.valid)
 
 
-def _asked(names: list[str], faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:
+def _asked(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:
     """What the command line asks for.  Raises UsageError."""
     from harness.runs.failover.measuring import FailoverPlan, Target
 
     targets = []
-    for number, name in enumerate(dict.fromkeys(word.strip() for word in names), 1):
-        made = _plan(plan, name)
+    by_name = {str(ensemble): ensemble for ensemble in systems.ensembles(system)}
+    for number, (name, ensemble) in enumerate(by_name.items(), 1):
+        made = _plan(plan, ensemble)
         of_runs = f"{number}-{system_of(made).profile().name}"  # `made.system` may be a path
         targets.append(Target(name, made.replace(name=of_runs)))
     began = datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
     return FailoverPlan(tuple(targets), tuple(dict.fromkeys(word.strip() for word in faults)), rounds, began)
 
 
-def _plan(plan: Plan, word: str) -> Plan:
-    """The plan with one system, given as NAME, NAME@VERSION, or either with /KEY=VALUE behind it."""
-    name, *settings = word.split("/")
-    if not name or "=" in name:
+def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
+    """The plan of one ensemble.  A system with many groups has one, unless its settings say otherwise."""
+    if ensemble.default is None:  # `election_ms=500` reads as a host and its system
         raise UsageError(
-            f"{word!r} is not a system: give its name, and settings behind it, as in {EXAMPLE}", where="--system"
+            f"{str(ensemble)!r} names no system for the other hosts: begin with one, as in etcd/election_ms=500 or "
+            "zookeeper,n3=onethrone",
+            where=systems.OPTION,
         )
-    plan = systems.given(plan, name)
-    system = system_of(plan)
+    plan = systems.with_ensemble(plan, ensemble)
+    system = registry.make(plan.system, plan.system_settings, Ensemble({}))
     if isinstance(system, Grouped):
         plan = plan.replace(system_settings=system.with_one_group())
-    return with_settings(plan, settings, "--system")
+    return with_settings(plan, ensemble.default.settings, systems.OPTION)
 
 
 def _latest(folder: Path | None, results: Path) -> Path:

@@ -1,7 +1,8 @@
-"""`onethrone system`: what Onethrone understands of a system that a file describes."""
+"""`onethrone system`: what Onethrone understands of a system and its log."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,9 +10,12 @@ import click
 
 from checker.counted import counted
 from harness import UsageError
+from harness.cli import systems
 from harness.cli.durations import Duration
+from harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of
 from harness.results import exits, files
-from harness.systems.base import Ensemble, Place
+from harness.systems import notation
+from harness.systems.base import System
 from harness.systems.described.description import read
 from harness.systems.described.here import HOST, started
 from harness.systems.described.system import Described
@@ -30,38 +34,44 @@ def system() -> None:
     \b
       onethrone system check thing.toml --start 10s
       onethrone system check thing.toml --log results/latest/n1/server.log
+      onethrone system check etcd --log etcd.log
     """
 
 
 @system.command(short_help="Check a system's file, and try it on a log or on this machine.")
-@click.argument("path", type=click.Path(path_type=Path))
+@click.argument("name", metavar="FILE|SYSTEM", type=click.Path())
 @click.option("--log", "log_path", type=click.Path(path_type=Path), help="Try every pattern on this server log.")
 @click.option("--server", type=click.IntRange(1, 99), default=1, help="Which server wrote the log, counting from 1.")
 @click.option(
     "--start", "start_s", metavar="10s", type=Duration(), help="Start a single server on this machine for this long."
 )
-def check(path: Path, log_path: Path | None, server: int, start_s: float | None) -> int:
+def check(name: str, log_path: Path | None, server: int, start_s: float | None) -> int:
     """Check a system's file.  With --log or --start, show how each line is read, and which patterns never matched.
 
-    Exits with 2 if no line shows a leader.
+    SYSTEM is written as for `run --system`, such as etcd or nats@2.12.3.  Exits with 2 if no line shows a leader.
     """
     if log_path is not None and start_s is not None:
         raise UsageError("--log and --start exclude each other: the log is that of the server that is started")
-    description = read(path)
-    places = {f"n{sid}": Place(f"n{sid}", sid) for sid in range(1, max(3, server) + 1)}
-    described, host = Described(description, Ensemble(places)), f"n{server}"
+    plan = Plan(hosts=HostsPlan(names=tuple(f"n{sid}" for sid in range(1, max(3, server) + 1))))
+    host, hosts = f"n{server}", host_names(plan)
+    if notation.is_file(name) or os.path.isfile(name):
+        under_test: System = Described(read(Path(name)), ensemble_of(plan))
+    elif start_s is not None:
+        raise UsageError(f"--start needs a system's file, and {name} is none", remedy="Give a log with --log.")
+    else:
+        under_test = system_of(systems.given(plan, name, where=""))
     text = "" if log_path is None else _text(log_path)
-    for line in _promises(described):
+    for line in _promises(under_test):
         click.echo(line)
     if start_s is not None:
-        described, text, said = started(description, start_s)
-        host = HOST
+        under_test, text, said = started(read(Path(name)), start_s)
+        host, hosts = HOST, ()
         for line in said:
             click.echo(line)
     elif log_path is None:
         click.echo("no pattern was tried: give a log with --log, or start a server with --start 10s")
         return exits.VALID
-    return _explain(Trial(described, host), text)
+    return _explain(Trial(under_test, host, hosts), text)
 
 
 def _explain(trial: Trial, text: str) -> int:
@@ -92,8 +102,8 @@ def _text(log: Path) -> str:
         raise UsageError(f"{log}: cannot be read as a log: {error.strerror}") from None
 
 
-def _promises(described: Described) -> Iterator[str]:
-    claims = described.profile().claims
+def _promises(under_test: System) -> Iterator[str]:
+    claims = under_test.profile().claims
     judged = [
         f"{claim.promise} ({'always' if claim.kind == 'always' else f'within {claim.bound_s:g} s'})"
         for claim in claims

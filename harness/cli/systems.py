@@ -1,14 +1,9 @@
-"""The option --system: one system for all hosts, some hosts with another one, or both.
-
-zookeeper                      every server
-zookeeper,n3=onethrone         every server but that of n3
-n1=zookeeper,n2=onethrone      these two; every other host has the system of the plan
-nats@2.12.3                    this release, where the system has a setting `version`
-./thing.toml                   the system that this file describes
-"""
+"""The option --system, in the notation of `harness.systems.notation`."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import click
@@ -16,46 +11,48 @@ import msgspec
 
 from harness import UsageError
 from harness.plan.schema import Plan
-from harness.systems import registry
+from harness.plan.settings import with_settings
+from harness.systems import notation, registry
+from harness.systems.notation import EnsembleSpec, SystemSpec
 
-EXAMPLE = "give one system, or some hosts another one, as in zookeeper,n3=onethrone"
+OPTION = "--system"
 
 
-def given(plan: Plan, words: str) -> Plan:
+def given(plan: Plan, text: str, where: str = OPTION) -> Plan:
+    """The plan with the one ensemble that the option names.  Raises UsageError."""
+    with _in_option(text, where):
+        ensemble = notation.parse_ensemble(text)
+    return with_ensemble(plan, ensemble, where)
+
+
+def ensembles(text: str) -> list[EnsembleSpec]:
+    """Every ensemble that the option names.  Raises UsageError."""
+    with _in_option(text):
+        return notation.parse_ensembles(text)
+
+
+def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: str = OPTION) -> Plan:
     """The plan with these systems; settings stay where the old system and the new one have the same."""
-    try:
-        by_host: dict[str, str] = {}
-        version = ""
-        if words.endswith(registry.FILE):  # a path, which may hold any character
-            everywhere = registry.absolute(words, Path())
-        else:
-            everywhere, by_host = _read(words)
-            everywhere, _, version = everywhere.partition("@")
-        system = everywhere or plan.system
-        for name in by_host.values():
-            registry.load(name)
-        settings = registry.carried_over(plan.system_settings, system)
+    name, version, changes = ensemble.default or SystemSpec(plan.system)
+    with _in_option(str(ensemble), where):
+        name = registry.absolute(name, Path())
+        for system in ensemble.by_host.values():
+            registry.load(notation.name_in(system))
+        settings = registry.carried_over(plan.system_settings, name)
         if version:
-            settings = registry.of_release(settings, system, version)
-    except UsageError as error:
-        raise UsageError(str(error), where="" if words.endswith(registry.FILE) else "--system") from None
-    if not everywhere:
-        by_host = plan.hosts.systems | by_host
+            settings = registry.of_release(settings, name, version)
+    by_host = ensemble.by_host if ensemble.default else plan.hosts.systems | ensemble.by_host
     hosts = msgspec.structs.replace(plan.hosts, systems=by_host)
-    return plan.replace(system=system, system_settings=settings, hosts=hosts)
+    return with_settings(plan.replace(system=name, system_settings=settings, hosts=hosts), changes, where or name)
 
 
-def _read(words: str) -> tuple[str, dict[str, str]]:
-    """The system of all hosts ("" where none is named), and those of single ones.  Raises UsageError."""
-    systems: dict[str, str] = {}
-    for word in words.split(","):
-        host, named, system = (part.strip() for part in word.rpartition("="))
-        if not system or (named and not host):
-            raise UsageError(f"{words!r} names no system in {word!r}: {EXAMPLE}")
-        if host in systems:
-            raise UsageError(f"{words!r} gives {host or 'all hosts'} two systems: {EXAMPLE}")
-        systems[host] = system
-    return systems.pop("", ""), systems
+@contextmanager
+def _in_option(text: str, where: str = OPTION) -> Iterator[None]:
+    """Make an error name the option, unless it names a file."""
+    try:
+        yield
+    except UsageError as error:
+        raise UsageError(str(error), where="" if notation.is_file(text) else where) from None
 
 
 def complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:

@@ -2,30 +2,23 @@
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Iterable
-from typing import Any
 
 import msgspec
 
 from harness import UsageError
 from harness.plan import toml
 from harness.plan.schema import Plan
-from harness.systems import registry
+from harness.systems import notation, registry
 
 
 def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> Plan:
     """The plan with these settings of its system, each KEY=VALUE; a value is TOML, or a text without its quotes."""
     settings: type[msgspec.Struct] = registry.load(plan.system).Settings
-    table: dict[str, Any] = {}
-    for change in changes:
-        key, equals, value = change.partition("=")
-        if not equals:
-            raise UsageError(f"{change!r} is not KEY=VALUE", where=option)
-        try:
-            table[key] = tomllib.loads(f"value = {value}")["value"]
-        except (ValueError, RecursionError):
-            table[key] = value
+    try:
+        table = notation.settings_table(changes)
+    except UsageError as error:
+        raise UsageError(error.what, where=option) from None
     problems: list[str] = []
     given = toml.decode(table, settings, problems)
     toml.refuse("", [f"{option} {problem}" for problem in problems])

@@ -6,8 +6,8 @@ The rules:
     that cannot be read keeps its default, so that the rest can be checked too.
 2.  A key that ends in `_s` takes seconds, or a length of time such as "10m" (`harness.plan.durations`).
 3.  A table with the fields `system` and `system_settings` names a system under test.  In TOML that is a key,
-    `system = "NAME"`, or a table `[system.NAME]` with the settings of the plug-in.  Keys of these settings may stand in
-    `[ensemble]`, too: that was their place in version 0.1.
+    `system = "NAME"`, or a table `[system.NAME]` with the settings of the plug-in.  NAME is in the notation of
+    `harness.systems.notation`.  Settings may stand in `[ensemble]`, too: that was their place in version 0.1.
 
 Example: `decode({"lab": "five"}, HostsPlan, problems, "hosts")` gives `HostsPlan()`, and `problems` holds
 "[hosts] lab: needs a whole number, not the text 'five'".
@@ -16,6 +16,7 @@ Example: `decode({"lab": "five"}, HostsPlan, problems, "hosts")` gives `HostsPla
 from __future__ import annotations
 
 import difflib
+import os
 import re
 import tomllib
 from collections.abc import Mapping
@@ -30,7 +31,7 @@ from harness import UsageError
 from harness.plan import durations
 from harness.plan.lines import line_of
 from harness.results import files
-from harness.systems import registry
+from harness.systems import notation, registry
 
 Table = TypeVar("Table", bound=msgspec.Struct)
 
@@ -75,9 +76,13 @@ def _with_files(document: dict[str, Any], folder: Path) -> dict[str, Any]:
     """The document, with the absolute paths of files that describe its systems; they are relative to `folder`."""
     settings = document.get("settings")
     for table in (document, *(settings if isinstance(settings, list) else ())):
-        if isinstance(table, dict) and isinstance(table.get(SYSTEM), str):
+        if isinstance(table, dict) and isinstance(table.get(SYSTEM), str) and _is_file(table[SYSTEM], folder):
             table[SYSTEM] = registry.absolute(table[SYSTEM], folder)
     return document
+
+
+def _is_file(system: str, folder: Path) -> bool:
+    return notation.is_file(system) or (system.endswith(notation.FILE) and os.path.isfile(folder / system))
 
 
 def refuse(path: Path | str, problems: list[str]) -> None:
@@ -177,6 +182,8 @@ def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list
     name, table = _named(document.get(SYSTEM, registry.DEFAULT), f"[{at}] {SYSTEM}" if at else SYSTEM, problems)
     settings: type[msgspec.Struct] | None = None
     try:
+        if name:
+            name, table = _expand(name, table, parts, hints)
         settings = registry.load(name).Settings if name else None
     except UsageError as error:
         problems.append(f"{f'[{at}] ' if at else ''}{SYSTEM}: {error}")
@@ -201,6 +208,28 @@ def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list
         made = settings(**own)
         parts[SETTINGS] = None if made == settings() else made
     return parts
+
+
+def _expand(
+    text: str, table: dict[str, Any], parts: dict[str, Any], hints: Mapping[str, Any]
+) -> tuple[str, dict[str, Any]]:
+    """The name of the system that `text` names, and `table` with its release and settings.  Raises UsageError.
+
+    The systems of single hosts go into `parts`: a campaign's setting has the key `systems`, a run has it in `hosts`.
+    """
+    default, by_host = notation.parse_ensemble(text)
+    name, version, settings = default or notation.SystemSpec(registry.DEFAULT)
+    if version:
+        registry.of_release(None, name, version)
+    inline = notation.settings_table(settings) | ({"version": version} if version else {})
+    if twice := sorted(inline.keys() & table.keys()):
+        raise UsageError(f"{twice[0]} is given twice, in {text!r} and in its table; leave one out")
+    if by_host and "systems" in hints:
+        parts["systems"] = by_host | parts.get("systems", {})
+    elif by_host:
+        hosts = parts.get("hosts", hints["hosts"]())
+        parts["hosts"] = msgspec.structs.replace(hosts, systems=by_host | hosts.systems)
+    return name, table | inline
 
 
 def _named(value: Any, here: str, problems: list[str]) -> tuple[str, dict[str, Any]]:

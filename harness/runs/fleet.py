@@ -200,11 +200,11 @@ class Fleet:
 
     def prepare(self, deadline_s: float) -> bool:
         """Give the servers what they need before the run begins; False if they need nothing.  Raises HostError."""
-        if not isinstance(self._life, Prepared):
-            return False
         name, remote = next(iter(self._hosts.remotes.items()))
-        remote.run(shlex.join(self._life.prepare(name)), deadline_s=deadline_s)
-        return True
+        command = self._life.prepare(name) if isinstance(self._life, Prepared) else ()
+        if command:
+            remote.run(shlex.join(command), deadline_s=deadline_s)
+        return bool(command)
 
     def _server(self, name: str) -> dict[str, Any]:
         command = self._life.command(name)

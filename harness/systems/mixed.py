@@ -1,10 +1,12 @@
 """Several systems in one ensemble, such as Apache ZooKeeper on n1 and our own server on n2: itself a system.
 
     make("zookeeper", {"n2": "onethrone"}, None, ensemble)       n2 is ours, every other server is ZooKeeper's
+    make("nats", {"n3": "nats@2.15.1"}, settings, ensemble)      two releases of one system, as in a rolling upgrade
 
 The rules:
 
-1.  Systems can share an ensemble if their profiles name the same protocol, ports and settings.
+1.  Systems can share an ensemble if their profiles name the same protocol, ports and settings.  Releases of one
+    plug-in always can.
 2.  A host's own plug-in answers for its server: files, command, reports, id, and faults that make no sense there.
 3.  Of each promise the weakest claim counts: reported before within, within before always, the longest bound.
 4.  The ensemble can have observers or groups if every system can.
@@ -23,7 +25,7 @@ from typing import Any
 import msgspec
 
 from harness import UsageError
-from harness.systems import registry
+from harness.systems import notation, registry
 from harness.systems.base import (
     Asked,
     Claim,
@@ -33,10 +35,12 @@ from harness.systems.base import (
     EventLines,
     Follow,
     Inspected,
+    Prepared,
     Profile,
     ReadableDisk,
     Stored,
     System,
+    WatchedDisk,
     WithData,
     events_of,
 )
@@ -47,7 +51,7 @@ _STRENGTH = ("always", "within", "reported")
 
 def name(systems: Iterable[str]) -> str:
     """What an ensemble of these systems is called: "onethrone-zookeeper"."""
-    return "-".join(sorted(set(systems)))
+    return "-".join(sorted(set(map(notation.name_in, systems))))
 
 
 def make(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
@@ -63,8 +67,11 @@ def make(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | No
     return Mixed({host: made[system] for host, system in systems.items()})
 
 
-def _part(name: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
+def _part(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
+    name, version, _ = notation.parse_for_host(text)
     settings = registry.carried_over(settings, name)
+    if version:
+        settings = registry.of_release(settings, name, version)
     system = registry.make(name, settings, ensemble)
     if ensemble.bug and ensemble.bug not in system.profile().bugs:
         return registry.make(name, settings, dataclasses.replace(ensemble, bug=""))
@@ -79,10 +86,11 @@ class Mixed:
     def __init__(self, systems: Mapping[str, System]) -> None:
         """`systems`: by host.  Raises UsageError where they cannot share an ensemble."""
         self._systems = systems
-        profiles = [system.profile() for system in dict.fromkeys(systems.values())]
-        for other in profiles[1:]:
-            _refuse(profiles[0], other)
-        self._profiles = profiles
+        first, *others = dict.fromkeys(systems.values())
+        self._profiles = [system.profile() for system in (first, *others)]
+        for other, profile in zip(others, self._profiles[1:], strict=True):
+            if type(other) is not type(first):
+                _refuse(self._profiles[0], profile)
 
     def profile(self) -> Profile:
         profiles, first = self._profiles, self._profiles[0]
@@ -93,6 +101,10 @@ class Mixed:
             first.epoch_word,
             observers=all(profile.observers for profile in profiles),
             groups=all(profile.groups for profile in profiles),
+            many_leaders=first.many_leaders,
+            groups_prepared=first.groups_prepared,
+            restart_s=max(profile.restart_s for profile in profiles),
+            run_s=max(profile.run_s for profile in profiles),
             bugs=tuple(dict.fromkeys(bug for profile in profiles for bug in profile.bugs)),
             settings=first.settings,
             ports=first.ports,
@@ -125,7 +137,12 @@ class Mixed:
         }
 
     def life(self) -> Mixed:
-        return self
+        watched = all(isinstance(system.life(), WatchedDisk) for system in self._systems.values())
+        return _WatchedMixed(self._systems) if watched else self
+
+    def prepare(self, host: str) -> Sequence[str]:
+        life = self._systems[host].life()
+        return life.prepare(host) if isinstance(life, Prepared) else ()
 
     def logs(self, host: str) -> tuple[str, ...]:
         return self._systems[host].life().logs(host)
@@ -157,10 +174,18 @@ class Mixed:
         return life.remains(host) if isinstance(life, Inspected) else ""
 
     def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, Complaint]]:
-        for system in dict.fromkeys(self._systems.values()):
+        for plug_in, system in {type(system): system for system in self._systems.values()}.items():
             life = system.life()
             if isinstance(life, Inspected):
-                yield from life.inspect({h: folder for h, folder in folders.items() if self._systems[h] is system})
+                yield from life.inspect({h: path for h, path in folders.items() if type(self._systems[h]) is plug_in})
+
+
+class _WatchedMixed(Mixed):
+    """A mixed ensemble in which every system's files can be read while its server runs."""
+
+    def changed(self, host: str, files: Mapping[str, bytes]) -> Iterable[Stored]:
+        life = self._systems[host].life()
+        return life.changed(host, files) if isinstance(life, WatchedDisk) else ()
 
 
 def _title(profile: Profile) -> str:

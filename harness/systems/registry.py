@@ -21,11 +21,10 @@ import msgspec
 
 from harness import UsageError
 from harness.systems.base import Ensemble, System
+from harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
-FILE = ".toml"
-"""How the name of a system ends that a file describes."""
 _DESCRIBED = "harness.systems.described.system"
 _PYPROJECT = Path(__file__).parents[2] / "pyproject.toml"
 

@@ -12,7 +12,7 @@ import pytest
 
 from checker.history import Op
 from harness import UsageError
-from harness.cli.failover import EXAMPLE, _asked
+from harness.cli.failover import _asked
 from harness.cli.onethrone import main
 from harness.plan.hosts import HostsPlan
 from harness.plan.schema import Plan, system_of
@@ -307,7 +307,7 @@ def test_table_and_page_say_what_failed() -> None:
         ("--system zookeper", "--system: there is no 'zookeper'"),
         ("--system etcd/election=5", "--system election: there is no such key"),
         ("--system kill/", "--system: there is no 'kill'"),
-        ("--system tick_ms=5", f"as in {EXAMPLE}"),
+        ("--system tick_ms=5", "as in etcd/election_ms=500"),
         ("--system onethrone@1", "onethrone has no releases to choose from"),
         ("--hosts lab:2", "at least 3"),
         ("--rounds 0", "--rounds"),
@@ -337,7 +337,7 @@ def test_wrong_input_is_refused_before_anything_is_made(
 
 def test_a_system_with_many_groups_is_measured_with_one_unless_the_command_line_says_otherwise() -> None:
     plan = Plan(hosts=HostsPlan(make="lab:3"))
-    [one, two] = _asked(["nats", "nats/streams=2"], ["kill"], 1, plan).targets
+    [one, two] = _asked("nats,nats/streams=2", ["kill"], 1, plan).targets
     assert [system_of(target.plan).profile().settings["streams"] for target in (one, two)] == [1, 2]
 
 

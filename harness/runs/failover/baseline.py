@@ -14,14 +14,15 @@ The rules:
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
+from pathlib import PurePath
 from statistics import fmean
 from typing import Literal, NamedTuple, get_args
 
 from harness import UsageError
 from harness.runs.failover.figures import ComparedWith, Comparison, Failover, FailoverRow, Figure, sample
 from harness.runs.failover.ranks import greater, least
+from harness.systems import notation
 
 LEVEL = 0.01
 
@@ -71,9 +72,11 @@ class Baseline(NamedTuple):
         return ComparedWith(self.file, level, [_compare(new, old, figure, level) for new, old, figure in pairs])
 
 
-def _name(system: str) -> str:
-    """The system's name alone: of "etcd/election_ms=500", "etcd"."""
-    return re.split("[@/]", system)[0]
+def _name(system: str) -> list[str]:
+    """The names of an ensemble's systems, without releases, settings and folders: of "etcd/election_ms=500", etcd."""
+    default, by_host = notation.parse_ensemble(system)
+    names = [*([default.name] if default else []), *map(notation.name_in, by_host.values())]
+    return sorted({PurePath(name).name for name in names})
 
 
 def _compare(row: FailoverRow, baseline: FailoverRow, figure: Figure, level: float) -> Comparison:

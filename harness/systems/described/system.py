@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -63,10 +63,6 @@ class Described:
     def __init__(self, description: Description, ensemble: Ensemble) -> None:
         self._said = description
         self._places = ensemble.places
-
-    @property
-    def hosts(self) -> Iterable[str]:
-        return self._places
 
     @property
     def asks(self) -> bool:

@@ -1,4 +1,4 @@
-"""What the patterns of a description make of a recorded log, in words.
+"""What a system's reader makes of a recorded log, in words.
 
 The log may be the `server.log` of a run, or what somebody recorded without us.  Where the system is asked, and the log
 holds no answers of ours, the whole of it is one answer.
@@ -6,11 +6,12 @@ holds no answers of ours, the whole of it is one answer.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from harness.systems.base import Complaint, ProcessStarted, Said, Statement, Unreadable
+from harness.systems.base import Complaint, ProcessStarted, Said, Statement, System, Unreadable
 from harness.systems.described.commands_on_host import MARK
+from harness.systems.described.reader import DescribedLog
 from harness.systems.described.system import Described
 
 
@@ -27,15 +28,17 @@ class Understood:
 class Trial:
     """The log of one host's server."""
 
-    def __init__(self, described: Described, host: str) -> None:
-        self._described = described
-        self._log = described.follow(host)
-        self._hosts = {described.identity(name): name for name in described.hosts}
+    def __init__(self, system: System, host: str, hosts: Iterable[str] = ()) -> None:
+        """`hosts`: the ensemble's, whose names replace the ids in the log."""
+        self._system = system
+        self._log = system.follow(host)
+        self._hosts = {system.identity(name): name for name in (host, *hosts)}
 
     def read(self, text: str) -> Iterator[Understood]:
         """Every line that says something."""
         lines = text.split("\n")
-        if self._described.asks and not any(MARK in line for line in lines):
+        asks = isinstance(self._system, Described) and self._system.asks
+        if asks and isinstance(self._log, DescribedLog) and not any(MARK in line for line in lines):
             said = self._log.understand(text, in_answer=True)
             if said is not None:
                 yield self._understood(1, text.strip(), [said])
@@ -47,7 +50,7 @@ class Trial:
 
     def unmatched(self) -> Iterator[tuple[str, str]]:
         """The keys and the texts of the patterns that never matched."""
-        for key, patterns in self._log.patterns.items():
+        for key, patterns in self._log.patterns.items() if isinstance(self._log, DescribedLog) else ():
             yield from ((key, pattern.text) for pattern in patterns if not pattern.matches)
 
     def _understood(self, number: int, text: str, found: list[Statement]) -> Understood:
@@ -62,7 +65,7 @@ class Trial:
             return f"cannot be read: {statement.why}"
         if not isinstance(statement, Said):
             return ""
-        word = self._described.profile().epoch_word
+        word = self._system.profile().epoch_word
         epoch = f"an unknown {word}" if statement.epoch is None else f"{word} {statement.epoch}"
         if statement.role == "LEADING":
             words = f"leads {epoch}" if statement.established else "may still lead"
@@ -76,4 +79,5 @@ class Trial:
     def _name(self, identity: str | None) -> str:
         if identity is None:
             return "an unknown leader"
-        return self._hosts.get(identity, f"{identity!r} (the id of no server)")
+        stranger = f"{identity!r} (the id of no server)" if isinstance(self._system, Described) else identity
+        return self._hosts.get(identity, stranger)  # other systems derive ids from addresses, which we do not know

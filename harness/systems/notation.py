@@ -1,0 +1,131 @@
+"""How people name a system under test.  Every option and every plan is read by this parser, which imports no plug-in.
+
+    zookeeper                      an installed system
+    nats@2.12.3                    this release, where the system has a setting `version`
+    etcd/election_ms=500           with settings: each value is TOML, or a text without its quotes
+    ./thing.toml                   the system that this file describes
+    package.module:Class           a plug-in
+    zookeeper,n3=onethrone         a mixed ensemble: n3 runs another system, or another release
+    n1=zookeeper,n2=onethrone      the same, where the other hosts keep the system of the plan
+
+Where a command takes several ensembles, each system without a host begins the next one.
+
+    >>> parse("nats@2.12.3/streams=2")
+    SystemSpec(name='nats', version='2.12.3', settings=('streams=2',))
+    >>> [str(each) for each in parse_ensembles("zookeeper,n3=onethrone,./thing.toml")]
+    ['zookeeper,n3=onethrone', './thing.toml']
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import tomllib
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from harness import UsageError
+
+FILE = ".toml"
+"""The suffix of a file that describes a system."""
+
+_EXAMPLE = "give one system, or some hosts another one, as in zookeeper,n3=onethrone"
+_SYSTEM = re.compile(r"([^=]*?\.toml|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)
+_HOST = re.compile(r"([^@/=]*)=(.*)", re.DOTALL)
+_NEXT_SETTING = re.compile(r"/(?=\w+=)")  # a value may be a path
+
+
+class SystemSpec(NamedTuple):
+    """One system: its name, class or file; its release ("" for the default); and its settings, each KEY=VALUE."""
+
+    name: str
+    version: str = ""
+    settings: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        return "/".join([f"{self.name}@{self.version}" if self.version else self.name, *self.settings])
+
+
+class EnsembleSpec(NamedTuple):
+    """The systems of an ensemble: that of most hosts (None if it is not named), and by host those that differ."""
+
+    default: SystemSpec | None
+    by_host: dict[str, str]
+
+    def __str__(self) -> str:
+        default = [str(self.default)] if self.default else []
+        return ",".join([*default, *(f"{host}={system}" for host, system in self.by_host.items())])
+
+
+def is_file(text: str) -> bool:
+    """Whether the whole text is the path of a description.  A path with a comma or `=` in it has to exist."""
+    return text.endswith(FILE) and (not {",", "="} & set(text) or os.path.isfile(text))
+
+
+def parse(text: str) -> SystemSpec:
+    """Parse one system.  Raises UsageError."""
+    if is_file(text):
+        return SystemSpec(text)
+    match = _SYSTEM.fullmatch(text)
+    if match is None:
+        raise UsageError(f"{text!r} is not a system: write NAME, NAME@VERSION, NAME/KEY=VALUE or FILE.toml")
+    name, version, settings = match.groups("")
+    return SystemSpec(name, version, tuple(_NEXT_SETTING.split(settings)) if settings else ())
+
+
+def parse_for_host(text: str) -> SystemSpec:
+    """Parse the system of a single host, which has no settings of its own.  Raises UsageError."""
+    system = parse(text)
+    if system.settings:
+        raise UsageError(f"{text!r}: all servers have the same settings; give them with the ensemble's system")
+    return system
+
+
+def parse_ensembles(text: str) -> list[EnsembleSpec]:
+    """Parse one or more ensembles.  Raises UsageError."""
+    ensembles = [EnsembleSpec(None, {})]
+    for part in [text] if is_file(text) else map(str.strip, text.split(",")):
+        match = None if is_file(part) else _HOST.fullmatch(part)
+        host, system = (match[1].strip(), match[2].strip()) if match else ("", part)
+        if not system or (match and not host):
+            raise UsageError(f"{text!r} names no system in {part!r}: {_EXAMPLE}")
+        last = ensembles[-1]
+        if host in last.by_host:
+            raise UsageError(f"{text!r} gives {host} two systems: {_EXAMPLE}")
+        if host:
+            last.by_host[host] = str(parse_for_host(system))
+        elif last.default is None:
+            ensembles[-1] = last._replace(default=parse(system))
+        else:
+            ensembles.append(EnsembleSpec(parse(system), {}))
+    return ensembles
+
+
+def parse_ensemble(text: str) -> EnsembleSpec:
+    """Parse exactly one ensemble.  Raises UsageError."""
+    ensemble, *others = parse_ensembles(text)
+    if others:
+        raise UsageError(f"{text!r} gives all hosts two systems: {_EXAMPLE}")
+    return ensemble
+
+
+def name_in(text: str) -> str:
+    """The name of a system without its release and settings; the text itself if it is no system."""
+    try:
+        return parse(text).name
+    except UsageError:
+        return text
+
+
+def settings_table(settings: Iterable[str]) -> dict[str, Any]:
+    """Settings that are written KEY=VALUE, as a table.  Raises UsageError."""
+    table: dict[str, Any] = {}
+    for setting in settings:
+        key, equals, value = setting.partition("=")
+        if not equals:
+            raise UsageError(f"{setting!r} is not KEY=VALUE")
+        try:
+            table[key] = tomllib.loads(f"value = {value}")["value"]
+        except (ValueError, RecursionError):
+            table[key] = value
+    return table

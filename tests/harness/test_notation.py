@@ -1,0 +1,120 @@
+"""One notation for systems: every option and every plan reads it in the same way."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from harness import UsageError
+from harness.campaign import plan as campaigns
+from harness.cli import failover, systems
+from harness.cli.onethrone import main
+from harness.plan import checks
+from harness.plan.file import load
+from harness.plan.schema import HostsPlan, Plan, system_name, system_of
+from harness.systems import notation
+from harness.systems.base import Prepared, WatchedDisk
+from harness.systems.nats import release
+from harness.systems.notation import SystemSpec
+
+LAB = Plan(hosts=HostsPlan(make="lab:3"))
+
+
+def from_option(text: str) -> Plan:
+    return systems.given(LAB, text)
+
+
+def from_failover(text: str) -> Plan:
+    return failover._plan(LAB, systems.ensembles(f"etcd,{text}")[1])
+
+
+def from_plan(text: str) -> Plan:
+    Path("plan.toml").write_text(f"system = '{text}'\nhosts.make = 'lab:3'\n")
+    return load(Path("plan.toml"))
+
+
+def from_campaign(text: str) -> Plan:
+    setting = f"[[settings]]\nsystem = '{text}'\non = ['hosts']\nservers = [3]\nmixes = ['all']\n"
+    Path("night.toml").write_text(f"simulator.processes = 0\n{setting}")
+    plan = campaigns.load(Path("night.toml"))
+    return campaigns.run_plan(plan, LAB.hosts, plan.settings[0], "all", 0, "")
+
+
+@pytest.mark.parametrize("read", [from_option, from_failover, from_plan, from_campaign])
+@pytest.mark.parametrize(
+    ("text", "name", "settings", "by_host"),
+    [
+        ("pysyncobj@0.3.14", "pysyncobj", {"version": "0.3.14"}, {}),
+        ("etcd/election_ms=500/heartbeat_ms=50", "etcd", {"election_ms": 500, "heartbeat_ms": 50}, {}),
+        ("zookeeper/tick_ms=300,n3=onethrone", "zookeeper", {"tick_ms": 300}, {"n3": "onethrone"}),
+        ("pysyncobj@0.3.14,n3=pysyncobj@0.3.17", "pysyncobj", {"version": "0.3.14"}, {"n3": "pysyncobj@0.3.17"}),
+        ("./mine/thing.toml", "thing.toml", {}, {}),
+    ],
+)
+def test_every_command_and_plan_reads_the_same_system(
+    read: Callable[[str], Plan],
+    text: str,
+    name: str,
+    settings: dict[str, object],
+    by_host: dict[str, str],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("mine").mkdir()
+    Path("mine/thing.toml").write_text('start = "thing"\nsays.leads = "I lead"\n')
+    plan = read(text)
+    assert (Path(plan.system).name, plan.hosts.systems) == (name, by_host)
+    assert {key: getattr(plan.system_settings, key) for key in settings} == settings
+    assert checks.problems(plan) == []
+
+
+@pytest.mark.parametrize("read", [from_option, from_failover, from_plan, from_campaign])
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("nats@", "'nats@' is not a system"),
+        ("etcd/election_ms", "'election_ms' is not KEY=VALUE"),
+        ("etcd@3.5", "etcd has no releases to choose from"),
+        ("zookeeper,n3=onethrone/tick_ms=1", "all servers have the same settings"),
+    ],
+)
+def test_every_command_and_plan_refuses_in_the_same_words(
+    read: Callable[[str], Plan], text: str, error: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(UsageError, match=error):
+        read(text)
+
+
+def test_a_setting_may_be_a_path() -> None:
+    assert notation.parse("zookeeper/jars=/opt/zk/lib/tick_ms=5") == SystemSpec(
+        "zookeeper", "", ("jars=/opt/zk/lib", "tick_ms=5")
+    )
+    assert notation.parse("mine:Thing/config=a.toml") == SystemSpec("mine:Thing", "", ("config=a.toml",))
+
+
+def test_releases_of_one_system_share_an_ensemble(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(release, "program", str.encode)  # instead of a download
+    monkeypatch.setattr(release, "sha256", str)
+    plan = from_option("nats@2.12.4,n3=nats@2.15.1")
+    system = system_of(plan)
+    profile, life = system.profile(), system.life()
+    assert (system_name(plan), profile.many_leaders) == ("nats", True)
+    assert profile.systems == {"n1": "NATS 2.12.4", "n2": "NATS 2.12.4", "n3": "NATS 2.15.1"}
+    assert [life.files(host)["nats-server"] for host in ("n1", "n3")] == [b"2.12.4", b"2.15.1"]
+    assert isinstance(life, WatchedDisk)
+    assert isinstance(life, Prepared)
+    assert "streams" in life.prepare("n1")
+    assert not isinstance(system_of(from_option("zookeeper,n3=onethrone")).life(), WatchedDisk)
+
+
+def test_a_log_is_tried_with_an_installed_system(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    log = tmp_path / "etcd.log"
+    log.write_text('{"level":"info","ts":"2031-03-04T10:20:01.21Z","msg":"a1a1 became leader at term 8"}\n')
+    with pytest.raises(SystemExit) as ended:
+        main(["system", "check", "etcd", "--log", str(log)])
+    assert ended.value.code == 0
+    assert "line 1: leads term 8" in capsys.readouterr().out
