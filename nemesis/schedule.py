@@ -93,6 +93,10 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         stops = [Step(self.end_s(part), "stop", part) for part in parts]
         return sorted(stops + starts, key=lambda step: step.at_s)
 
+    def faults_by_part(self) -> dict[str, Fault]:
+        """For each id that a history of this schedule may name, the fault that it is a part of (`Kind.parts`)."""
+        return {part.id: fault for fault in self.faults for part in KINDS[fault.kind].parts(fault, self.servers)}
+
     def needs(self, ability: str) -> bool:
         """Whether a fault of it needs this ability of the hosts."""
         return any(KINDS[fault.kind].needs == ability for fault in self.faults)

@@ -18,6 +18,7 @@ from checker.reported_errors import ReportedError
 from checker.verdict import Verdict, check
 from harness.cli.options import RunPath
 from harness.results import exits, verdict_file
+from harness.results.extras import optional
 
 WORDS: dict[Valid, str] = {True: "valid", False: "INVALID", "unknown": "unknown"}
 
@@ -39,7 +40,10 @@ def command(path: Path, as_json: bool) -> None:
         if as_json:
             click.echo(json.dumps({"error": str(error)}))
         sys.exit(exits.WRONG_INPUT)
-    click.echo(verdict_file.text(verdict) if as_json else render(verdict), nl=False)
+    text = verdict_file.text(verdict) if as_json else f"{verdict.summary}\n"
+    with optional(f"{path}: the verdict's details cannot be shown"):
+        text = text if as_json else render(verdict)
+    click.echo(text, nl=False)
     sys.exit(exits.of(verdict.valid))
 
 

@@ -29,6 +29,7 @@ from harness.explore.search import Exploration, Place
 from harness.explore.waiting import CONVERGENCE_MS, NEVER_MS
 from harness.results import exits
 from harness.results import folder as folders
+from harness.results.extras import report_in
 from harness.runs import signals
 from harness.simulator.bug_names import check_bug
 from harness.simulator.sweep import ClusterGone
@@ -335,7 +336,7 @@ def _in_words(result: dict[str, Any]) -> list[str]:
         f"{counted(result['states'], 'state')}, {counted(result['transitions'], 'transition')}, "
         f"up to {counted(result['depth'], 'step')} deep, in {result['wall_s']:.1f} s"
     )
-    last = [f"{result['run']}/report.html"] if "run" in result else []
+    last = [report_in(Path(result["run"])) or result["run"]] if "run" in result else []
     last += [f"continue: {result['continue']}"] if "continue" in result else []
     return [*first, figures, *last]
 

@@ -6,11 +6,11 @@ interrupted (the best so far is kept).
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import sys
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING
@@ -29,6 +29,7 @@ from harness.plan import schema as plans
 from harness.plan.schema import Plan
 from harness.results import exits
 from harness.results.explained import Explained
+from harness.results.extras import optional, report_in
 from harness.runs import signals
 from nemesis import schedule as schedules
 
@@ -109,13 +110,15 @@ def shrink_command(
 
     if failures > tries:
         raise UsageError(f"--failures {failures} needs --tries {failures} or more")
-    plan = _plan_on_hosts(run)
+    plan, planted = _plan_on_hosts(run), "" if bug == "none" else bug
     if plan is not None and bug is not None:
         raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
     if plan is not None:
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
     else:
-        given(run)  # what cannot be read is refused before a folder is made for it
+        was = given(run)  # what cannot be read is refused before a folder is made for it
+        for difference in was.differences(was.bug if planted is None else planted):
+            click.echo(f"onethrone: {run}: {difference}", err=True)
     made = None if out else folders.create(results, NAME)
     folder = made.path if made else out
     assert folder is not None
@@ -132,7 +135,7 @@ def shrink_command(
                 jobs=jobs or len(os.sched_getaffinity(0)),
                 say=say,
                 promise=promise,
-                bug="" if bug == "none" else bug,
+                bug=planted,
             )
             explained = _explained(shrunk, jobs or len(os.sched_getaffinity(0))) if explain else None
     except NotReproduced as error:
@@ -153,7 +156,7 @@ def shrink_command(
         click.echo(shrunk.story)
         for line in explained.in_words() if explained else ():
             click.echo(line)
-        click.echo(shrunk.folder / "report.html")
+        click.echo(report_in(shrunk.folder) or shrunk.folder)
         click.echo(f"test:  {shrunk.test}")
         click.echo(f"again: onethrone simulate --schedule {shrunk.folder}")
     return exits.HARNESS_FAILED if shrunk.interrupted else exits.VALID
@@ -167,13 +170,11 @@ def _explained(shrunk: Shrunk, jobs: int) -> Explained | None:
 
     if shrunk.interrupted:
         return None
-    case = given(shrunk.folder)
-    recipe = RunRecipe(shrunk.seed, shrunk.servers, case.schedule, case.bug, case.settings, case.knobs)
-    say = partial(click.echo, err=True)
-    try:
-        return explain_if_possible(recipe, recipe.run(), shrunk.folder, jobs, say, shrunk.promise)
-    except KeyboardInterrupt:
-        return None
+    with optional(f"{shrunk.folder}: the failure cannot be explained"), contextlib.suppress(KeyboardInterrupt):
+        case = given(shrunk.folder)
+        recipe = RunRecipe(shrunk.seed, shrunk.servers, case.schedule, case.bug, case.settings, case.knobs)
+        return explain_if_possible(recipe, recipe.run(), shrunk.folder, jobs, shrunk.promise)
+    return None
 
 
 def _plan_on_hosts(run: Path) -> Plan | None:
@@ -217,7 +218,7 @@ def _on_hosts(
     else:
         faults, runs = counted(shrunk.faults_before, "fault"), counted(shrunk.runs, "run")
         click.echo(f"{faults} -> {shrunk.faults}: {shrunk.promise} is broken, after {runs} in {shrunk.took_s:g} s")
-        click.echo(folder / "failing" / "report.html")
+        click.echo(report_in(folder / "failing") or folder / "failing")
         click.echo(f"again: onethrone run --schedule {folder}")
     return exits.HARNESS_FAILED if shrunk.interrupted else exits.VALID
 

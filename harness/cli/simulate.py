@@ -7,7 +7,6 @@ import os
 import re
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,11 +20,13 @@ from harness.cli.options import RESULTS, RunPath, dask_workers
 from harness.results import exits
 from harness.results import folder as folders
 from harness.results.explained import Explained
+from harness.results.extras import report_in
 from harness.results.rerun import rerun_command
 from harness.simulator import ensembles, summary
 from harness.simulator.branching import RunRecipe
 from harness.simulator.bug_names import check_bug
 from harness.simulator.catalogue import SIZES, Found, find, planted, search
+from harness.simulator.clock import SECOND
 from harness.simulator.guided.search import RUNS
 from harness.simulator.knobs import Branch, draw_knobs
 from harness.simulator.progress import SeedsProgress
@@ -152,6 +153,8 @@ def simulate_command(
     )
     ensembles.check(spec.servers, settings)
     check_bug(spec.bug, "", "all")
+    for difference in given.differences(spec.bug):
+        click.echo(f"onethrone: {schedule}: {difference}", err=True)
     if spec.bug == "all" and (seed is not None or until is not None or scheduler):
         raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
     if spec.bug not in ("", "all") and seed is None:
@@ -210,9 +213,12 @@ def _one_bug(keeper: _Keeper, sizes: Sequence[int], progress: SeedsProgress, as_
 
 
 def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
+    keeper.check_branches(recipe)
     began, seed = time.monotonic(), recipe.seed
     run, folder = keeper.keep(recipe)
     wall_s = time.monotonic() - began
+    if not as_json:  # the explanation takes seconds
+        click.echo(run.verdict.summary)
     explained = keeper.explain(recipe, run, folder)
     if as_json:
         result = {
@@ -222,7 +228,7 @@ def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
             "broken": run.broken,
             "failures": run.failures,
             "run": str(folder),
-            "report": str(folder / "report.html"),
+            "report": report_in(folder),
             "simulated_s": round(run.seconds, 3),
             "wall_s": round(wall_s, 3),
             "reached": run.reached,
@@ -230,13 +236,12 @@ def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
         } | ({"explained": msgspec.to_builtins(explained)} if explained else {})
         click.echo(json.dumps(result))
     else:
-        click.echo(run.verdict.summary)
         for failure in run.failures:
             click.echo(f"  {failure.strip().splitlines()[-1]}")
         for line in explained.in_words() if explained else ():
             click.echo(line)
         click.echo(f"{run.seconds:.1f} simulated seconds, {counted(run.messages, 'message')}, in {wall_s:.2f} s")
-        click.echo(folder / "report.html")
+        click.echo(report_in(folder) or folder)
         click.echo(f"again: {keeper.command(seed, folder)}")
     return exits.of(run.valid)
 
@@ -267,6 +272,15 @@ class _Keeper:
         """Raises UsageError where nothing could be kept, before anything is run."""
         folders.check_place(self._results)
 
+    def check_branches(self, recipe: RunRecipe) -> None:
+        """Raises UsageError for a time of --branches that the run does not reach; only running it tells."""
+        if self._branches and (last_s := self._branches[-1].at / SECOND) > (end_s := recipe.run().seconds):
+            raise UsageError(
+                f"the run ends at {end_s:.3f} s, before {last_s:g} s",
+                where="--branches",
+                remedy="Give an earlier time.",
+            )
+
     def keep(self, recipe: RunRecipe) -> tuple[SimulatedRun, Path]:
         folder = folders.create(self._results, self._name)
         folder.begin()
@@ -282,7 +296,9 @@ class _Keeper:
         spec = self.spec
         knobs = self._given.knobs_of(seed)
         if self._branches:
-            knobs = msgspec.structs.replace(knobs or draw_knobs(seed), branches=self._branches)
+            knobs = knobs or draw_knobs(seed)
+            earlier = (branch for branch in knobs.branches or () if branch.at <= self._branches[0].at)
+            knobs = msgspec.structs.replace(knobs, branches=(*earlier, *self._branches))
         return RunRecipe(seed, spec.servers, spec.schedule, spec.bug, spec.settings, knobs)
 
     def explain(self, recipe: RunRecipe, run: SimulatedRun, folder: Path) -> Explained | None:
@@ -291,8 +307,7 @@ class _Keeper:
             return None
         from harness.simulator.explain import explain_if_possible
 
-        say = partial(click.echo, err=True)
-        return explain_if_possible(recipe, run, folder, self._explaining, say)
+        return explain_if_possible(recipe, run, folder, self._explaining)
 
     def command(self, seed: int, folder: Path | None) -> str:
         """What repeats the seed.  A run that a guided search found is repeated from its folder, if it has one."""

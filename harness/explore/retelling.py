@@ -22,7 +22,7 @@ from harness.explore.local import ACCEPTED, CUT, DIAL, DIES, GONE, LATER, START,
 from harness.explore.numbering import MS
 from harness.explore.waiting import STEPS_MAX
 from harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
-from harness.report import write_report
+from harness.report import report_run
 from harness.results import verdict_file
 from harness.simulator.recorder import MemoryRecorder
 from harness.simulator.run import judge, run_value
@@ -292,5 +292,5 @@ def keep(ensembles: Ensembles, choices: Sequence[int], folder: Path, command: st
     schedule.save(folder / "schedule.json")
     (folder / "history.jsonl").write_bytes(retelling.record.encoded())
     verdict_file.write(verdict, folder / "results.json")
-    write_report(folder, verdict, folder / "report.html", command)
+    report_run(folder, verdict, command)
     return verdict

@@ -21,6 +21,7 @@ from checker.verdict import Verdict, check, conclude
 from harness import UsageError
 from harness.replay.server import JOURNAL, Difference, Records, Replayed, replay_host
 from harness.results import files
+from harness.results.rerun import rerun_command
 from harness.simulator.bug_names import check_bug
 from nemesis.wording import listed
 from node.agent import agent
@@ -159,7 +160,8 @@ def journals(run: Path, only: str | None = None) -> list[str]:
     if not hosts:
         raise UsageError(
             f"{run}: no host's folder in it has a {JOURNAL}, so there is nothing to replay",
-            remedy="Give the folder of a run of Onethrone's own server; other systems keep no journal.",
+            remedy="Give the folder of a run of Onethrone's own server; other systems keep no journal."
+            + (f" Repeat its faults with `{rerun_command(run)}`." if (run / "schedule.json").is_file() else ""),
         )
     if only is not None and only not in hosts:
         raise UsageError(f"--server {only}: {run} has no journal of it; there are: {', '.join(hosts)}")

@@ -20,7 +20,9 @@ from harness.report.document import Document
 from harness.report.packed import parted
 from harness.report.times import clock, lasting
 from harness.results import files, version
+from harness.results.extras import optional
 from harness.results.folder import STAMP
+from harness.results.rerun import rerun_command as usual_command
 
 ENTRY = "begin.js"
 """The module of static/ that imports the others."""
@@ -57,6 +59,12 @@ def write_report(
     finally:
         half.unlink(missing_ok=True)
     return out
+
+
+def report_run(folder: Path, verdict: Verdict, command: str = "") -> None:
+    """Writes the report into a run's folder, or warns that it cannot.  `command` replaces the usual rerun command."""
+    with optional(f"{folder}: the report cannot be written"):
+        write_report(folder, verdict, folder / "report.html", command or usual_command(folder))
 
 
 def began(history: Path) -> str:

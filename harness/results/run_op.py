@@ -6,8 +6,10 @@ It is made here for runs on hosts and for simulated ones, from what the system u
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
+from checker.history import HistoryError, read
 from harness import UsageError
 from harness.systems.base import Ensemble, System
 
@@ -67,6 +69,24 @@ def run_value(
         "unjudged": list(reported),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in own} | reported,
     }
+
+
+class Tested(NamedTuple):
+    """The program that a run tested: the system's name, and its planted bug or ""."""
+
+    system: str
+    bug: str
+
+
+def tested_in(folder: Path) -> Tested | None:
+    """What the history in a run's folder says was tested; None without a history that says."""
+    try:
+        first = next(iter(read(folder)), None)
+    except HistoryError:
+        return None
+    if first is None or first.f != "run" or not isinstance(first.value, dict) or not first.value.get("system"):
+        return None
+    return Tested(str(first.value["system"]), str(first.value.get("bug") or ""))
 
 
 def _quorum(ensemble: Ensemble) -> dict[str, Any]:

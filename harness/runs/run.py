@@ -48,12 +48,12 @@ from harness.hosts import reach
 from harness.hosts.cluster import Cluster, cluster
 from harness.plan.file import save
 from harness.plan.schema import Plan, ensemble_of, host_names, system_of
-from harness.report import write_report
+from harness.report import report_run
 from harness.results import exits, verdict_file
 from harness.results import folder as folders
+from harness.results.extras import report_in
 from harness.results.folder import RunFolder
 from harness.results.recorder import Recorder
-from harness.results.rerun import rerun_command
 from harness.runs import drawing, scheduling, signals
 from harness.runs.attaching import AttachedFleet, attach
 from harness.runs.conductor import ConductorOnHosts
@@ -94,7 +94,7 @@ class RunOutcome:
 
     @property
     def summary(self) -> str:
-        lines = [self.verdict.summary, str(self.folder.report)]
+        lines = [self.verdict.summary, report_in(self.folder.path) or str(self.folder.path)]
         if self.interrupted:
             lines.insert(0, f"I{self.failure[1:]}.")
         elif self.failure:
@@ -107,7 +107,7 @@ class RunOutcome:
             "summary": self.verdict.summary,
             "failure": self.failure,
             "run": str(self.folder.path),
-            "report": str(self.folder.report),
+            "report": report_in(self.folder.path),
             "violations": len(self.verdict.violations),
             "counts": self.verdict.counts,
         }
@@ -167,12 +167,12 @@ def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupt
         verdict = msgspec.structs.replace(verdict, valid="unknown", summary=f"Unknown: {why}.", reasons=[why])
     try:
         verdict_file.write(verdict, folder.verdict)
-        write_report(folder.path, verdict, folder.report, rerun_command(folder.path))
     except OSError as error:
         raise HarnessError(
             f"{folder.path}: the verdict cannot be written: {error.strerror}; it is: {verdict.summary}",
             remedy=f"Make room there; `onethrone report {folder.path}` writes the report then.",
         ) from None
+    report_run(folder.path, verdict)
     return RunOutcome(verdict, folder, failure, interrupted)
 
 

@@ -76,12 +76,14 @@ def carry_out(run: FailingRun) -> CaseEnded:
 
 def _suspects(ended: SimulatedRun, violation: Violation) -> tuple[frozenset[str], ...]:
     """The faults in force at a violation, the last ones before it, and all before it; the fewest first."""
+    faults = ended.schedule.faults_by_part()
     begun = [
-        str(op.value["fault"])
+        faults[op.value["fault"]].id
         for op in ended.ops
         if op.process == "nemesis" and op.type == "invoke" and op.value["step"] == "start" and op.time <= violation.time
     ]
-    guesses = [{str(fault["fault"]) for fault in violation.faults}, *({*begun[-n:]} for n in LAST_FAULTS), {*begun}]
+    in_force = {faults[fault["fault"]].id for fault in violation.faults}
+    guesses = [in_force, *({*begun[-n:]} for n in LAST_FAULTS), {*begun}]
     return tuple(sorted(set(map(frozenset, guesses)), key=lambda guess: (len(guess), sorted(guess))))
 
 

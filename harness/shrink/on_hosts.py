@@ -14,6 +14,7 @@ and a run on hosts does not fail each time.  So:
 
 from __future__ import annotations
 
+import hashlib
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -46,6 +47,8 @@ class Tried(msgspec.Struct, frozen=True):
     outcome: Outcome
     run: str
     """Its folder, in the search's."""
+    program: str = ""
+    """A digest of what was tested; "" in a file of an earlier version."""
 
 
 class ShrunkOnHosts(msgspec.Struct, frozen=True):
@@ -84,7 +87,16 @@ class HostTrials:
         self._tries, self._failures, self._until = tries, failures, time.monotonic() + budget_s
         self.tried = _load(folder)
         self._tried_max = len(self.tried) + runs_max
-        folder.mkdir(parents=True, exist_ok=True)
+        self._program = _program(plan)
+        if any(one.program not in ("", self._program) for one in self.tried):
+            raise UsageError(
+                "its runs tested another system, or other settings", where=str(folder), remedy="Choose another folder."
+            )
+        try:
+            folder.mkdir(parents=True, exist_ok=True)
+            (folder / TRIED).touch()  # marks the folder as a search's, even if the first run is interrupted
+        except OSError as error:
+            raise UsageError(f"{folder}: no run can be kept there: {error.strerror}") from None
 
     def __call__(self, case: Case) -> Seeds:
         """See `harness.shrink.search.Fails`.  Hosts have no seeds, so 0 stands for a failure."""
@@ -112,6 +124,7 @@ class HostTrials:
             self._promise,
             outcome_of(outcome.verdict, self._promise),
             str(outcome.folder.path.relative_to(self._folder)),
+            self._program,
         )
         self.tried.append(found)
         files.put(self._folder / TRIED, b"".join(msgspec.json.encode(one) + b"\n" for one in self.tried))
@@ -153,6 +166,8 @@ def shrink_on_hosts(
         reproduced = bool(fails(case))
     except BudgetSpent:
         reproduced = False
+    finally:
+        (out / TRYING).unlink(missing_ok=True)
     if not reproduced:
         faults, runs = counted(len(schedule.faults), "fault"), counted(len(fails.tried), "run")
         often = "again" if failures == 1 else f"{failures} times"
@@ -180,6 +195,11 @@ def shrink_on_hosts(
     )
 
 
+def _program(plan: Plan) -> str:
+    tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, plan.bounds)
+    return hashlib.sha256(msgspec.json.encode(tested)).hexdigest()[:16]
+
+
 def _with_schedule(plan: Plan, schedule: str) -> Plan:
     return plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=schedule, kinds=()))
 
@@ -187,7 +207,7 @@ def _with_schedule(plan: Plan, schedule: str) -> Plan:
 def _load(folder: Path) -> list[Tried]:
     file = folder / TRIED
     if not file.exists():
-        if folder.exists() and any(folder.iterdir()):
+        if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
             raise UsageError(f"{folder}: there is something in it already", remedy="Choose another folder.")
         return []
     try:

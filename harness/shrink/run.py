@@ -20,8 +20,8 @@ import msgspec
 from checker.counted import counted
 from checker.names import current
 from harness import HarnessError, UsageError
-from harness.report import write_report
-from harness.results.rerun import rerun_command
+from harness.report import report_run
+from harness.results.extras import optional
 from harness.shrink import emitted
 from harness.shrink.case_file import Kept
 from harness.shrink.failing import Failing
@@ -29,7 +29,6 @@ from harness.shrink.narrative import story
 from harness.shrink.search import SERVERS_MIN, BudgetSpent, Case, Search
 from harness.simulator.knobs import draw_knobs
 from harness.simulator.source_run import Given, broken_in, given
-from harness.systems import registry
 from node import bugs
 
 STORY = "story.txt"
@@ -129,13 +128,15 @@ def write(case: Kept, out: Path) -> tuple[str, Path]:
         ended = case.run(keep=out)
         if case.promise not in ended.broken:
             raise HarnessError(f"{case.promise} did not break again: the simulator is not deterministic")
-        told = story(ended.ops, ended.verdict, case.promise)
+        told = ended.verdict.summary
+        with optional(f"{out}: the story cannot be written"):
+            told = story(ended.ops, ended.verdict, case.promise)
         (out / STORY).write_text(told + "\n", encoding="utf-8")
         test = out / emitted.name(case)
         test.write_text(emitted.text(case, told), encoding="utf-8")
-        write_report(out, ended.verdict, out / "report.html", rerun_command(out))
     except OSError as error:
         raise HarnessError(f"{out}: the run cannot be kept: {error.strerror}") from None
+    report_run(out, ended.verdict)
     return told, test
 
 
@@ -144,8 +145,6 @@ def write(case: Kept, out: Path) -> tuple[str, Path]:
 
 def _check(was: Given, run: Path, promise: str) -> None:
     """Raises UsageError when there is nothing to begin from."""
-    if not registry.simulated(was.system):
-        raise UsageError(f"{run}: the simulator has no {was.system}: only runs of onethrone's own server are shrunk")
     if was.bug and was.bug not in bugs.names():
         raise UsageError(f"{run}: there is no bug {was.bug!r}", remedy="docs/bugs.md lists all planted bugs.")
     results = run / "results.json"

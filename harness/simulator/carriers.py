@@ -6,7 +6,7 @@ is not in it cannot be simulated.  The rules are the injector's:
 
 1.  What two faults hold is given back when the last of them is over.
 2.  A host that dies (`HostKilled`) is cut off before its server is gone, so no peer gets a reset.
-3.  A server that is started while a fault pauses it begins when that fault is over.
+3.  A server that is started while a fault pauses it begins when that fault is over, unless another has it down by then.
 4.  A server that is stopped gracefully while it stands still is killed.
 
 A server may be killed at the worst instant for it (`Knobs.worst_instant`), unless the fault has chosen the instant

@@ -7,14 +7,12 @@ When did the failure become inevitable (`turning_point`), and what went differen
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from concurrent.futures import BrokenExecutor
+import signal
 from pathlib import Path
 
-from harness import HarnessError
-from harness.report import write_report
+from harness.report import report_run
 from harness.results.explained import PASSING, Explained
-from harness.results.rerun import rerun_command
+from harness.results.extras import optional, warn
 from harness.runs import signals
 from harness.simulator import passing_run, turning_point
 from harness.simulator.branching import RunRecipe
@@ -29,20 +27,24 @@ A server that retries without a pause makes a run so large that repeating it too
 
 
 def explain_if_possible(
-    recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, say: Callable[[str], None], promise: str = ""
+    recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promise: str = ""
 ) -> Explained | None:
-    """The same as `explain`; None, and why is said, where that fails: a verdict is worth more than its explanation."""
+    """The same as `explain`; None, with a warning, if that fails or is interrupted: the verdict stands."""
     if run.steps > STEPS_MAX:
-        say(
-            f"onethrone: {folder}: the run is too large to explain ({run.steps:,} steps; the limit is {STEPS_MAX:,}). "
+        warn(
+            f"{folder}: the run is too large to explain ({run.steps:,} steps; the limit is {STEPS_MAX:,}). "
             "The report has no turning point and no comparison with a passing run."
         )
         return None
     try:
-        return explain(recipe, run, folder, jobs, promise)
-    except (HarnessError, OSError, BrokenExecutor) as error:
-        say(f"onethrone: {folder}: the failure cannot be explained: {error}")
-        return None
+        with (
+            optional(f"{folder}: the failure cannot be explained"),
+            signals.handled((signal.SIGTERM, signal.SIGHUP), signals.interrupt),
+        ):
+            return explain(recipe, run, folder, jobs, promise)
+    except KeyboardInterrupt:
+        warn(f"{folder}: the explanation was interrupted")
+    return None
 
 
 def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promise: str = "") -> Explained:
@@ -57,7 +59,7 @@ def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promi
         passing = pool.executor.submit(passing_run.find, recipe, run.ops, violation)
         turned = turning_point.find(recipe, run.ops, violation, pool.executor)
         nearest = signals.result(passing)
-    except KeyboardInterrupt:
+    except BaseException:
         pool.abandon()
         raise
     finally:
@@ -67,5 +69,5 @@ def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promi
         nearest[0].run(keep=folder / PASSING)
     found = Explained(turned, None if nearest is None else nearest[1])
     found.write(folder)
-    write_report(folder, run.verdict, folder / "report.html", rerun_command(folder))
+    report_run(folder, run.verdict)
     return found

@@ -46,7 +46,8 @@ class Inputs(msgspec.Struct, frozen=True):
                     f"from {least} to {most}, not {number}", where=f"{file}: {field}", remedy="Restore the run's file."
                 )
         branches = inputs.knobs.branches or ()
-        if list(branches) != sorted(branches) or any(at < 0 or not 0 <= seed <= SEED_MAX for at, seed in branches):
+        times = [at for at, _ in branches]  # of two branches at one instant, the later one counts
+        if times != sorted(times) or any(at < 0 or not 0 <= seed <= SEED_MAX for at, seed in branches):
             raise UsageError(
                 f"times rise from 0 on, and seeds go from 0 to {SEED_MAX}",
                 where=f"{file}: knobs.branches",

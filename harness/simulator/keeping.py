@@ -7,9 +7,8 @@ from pathlib import Path
 import msgspec
 
 from harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
-from harness.report import write_report
+from harness.report import report_run
 from harness.results import verdict_file
-from harness.results.rerun import rerun_command
 from harness.simulator.inputs import INPUTS, Inputs
 from harness.simulator.simulated_run import NAME, SimulatedRun
 
@@ -22,7 +21,7 @@ def write(run: SimulatedRun, folder: Path) -> None:
     verdict_file.write(run.verdict, folder / "results.json")
     inputs = Inputs(run.seed, run.servers, run.bug, run.settings, run.knobs)
     (folder / INPUTS).write_bytes(msgspec.json.format(msgspec.json.encode(inputs), indent=1) + b"\n")
-    write_report(folder, run.verdict, folder / "report.html", rerun_command(folder))
+    report_run(folder, run.verdict)
 
 
 def plan_of(run: SimulatedRun) -> Plan:

@@ -20,7 +20,7 @@ from checker.promises.base import Violation
 from harness.results.explained import FirstDifference
 from harness.shrink.narrative import in_words
 from harness.simulator.branching import RunRecipe
-from nemesis.schedule import Schedule
+from nemesis.schedule import SEED_MAX, Schedule
 
 FAULTS_MAX, SEEDS_MAX = 16, 8
 """Maximum numbers of runs that are tried."""
@@ -45,11 +45,12 @@ def find(recipe: RunRecipe, ops: Sequence[Op], violation: Violation) -> tuple[Ru
 def _nearest(recipe: RunRecipe, ops: Sequence[Op], violation: Violation) -> Iterator[tuple[RunRecipe, str]]:
     schedule = recipe.schedule
     assert schedule is not None
-    began = [op.value["fault"] for op in ops if op.process == "nemesis" and op.time <= violation.time]
+    faults = schedule.faults_by_part()
+    began = [faults[op.value["fault"]].id for op in ops if op.process == "nemesis" and op.time <= violation.time]
     for fault_id in list(dict.fromkeys(reversed(began)))[:FAULTS_MAX]:
-        kind = next(fault.kind for fault in schedule.faults if fault.id == fault_id)
-        yield recipe._replace(schedule=_without(schedule, fault_id)), f"without {fault_id} ({kind})"
-    for seed in range(recipe.seed + 1, recipe.seed + 1 + SEEDS_MAX):
+        yield recipe._replace(schedule=_without(schedule, fault_id)), f"without {fault_id} ({faults[fault_id].kind})"
+    for step in range(1, 1 + SEEDS_MAX):
+        seed = (recipe.seed + step) % (SEED_MAX + 1)
         yield recipe._replace(seed=seed), f"in the world of seed {seed}"
 
 

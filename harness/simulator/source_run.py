@@ -7,6 +7,7 @@ given(Path("tests/lab/schedules/x.json"))   a schedule alone: its faults and the
 from __future__ import annotations
 
 import json
+import shlex
 from pathlib import Path
 
 import msgspec
@@ -14,7 +15,7 @@ import msgspec
 from checker import names
 from checker.history import NO_JSON
 from harness import UsageError
-from harness.results import files
+from harness.results import files, run_op
 from harness.runs.drawing import check_events
 from harness.simulator import ensembles
 from harness.simulator.inputs import Inputs
@@ -24,6 +25,7 @@ from harness.systems import registry
 from harness.systems.base import Ensemble, events_of
 from nemesis import schedule as schedules
 from nemesis.schedule import Schedule, ScheduleError
+from nemesis.wording import listed
 
 DURATION_MAX_S = 86_400.0
 """Of simulated time, as with --time-limit; a schedule of a run on hosts may be longer."""
@@ -42,15 +44,34 @@ class Given(msgspec.Struct, frozen=True):
     """Promises that the run broke, that of the first violation first."""
     knobs: Knobs | None = None
     """A simulated run's; after shrinking they are not those of its seed any more."""
-    system: str = registry.DEFAULT
+    of_a_run: bool = False
+    """Whether a run's files stand beside the schedule."""
+    left_out: tuple[str, ...] = ()
+    """What the plan of a run on hosts sets, and the simulator has not."""
+
+    def differences(self, bug: str) -> list[str]:
+        """Sentences on how simulated runs with this planted bug ("" for none) differ from the run that was given."""
+        found = []
+        if self.of_a_run and bug != self.bug:
+            found.append(f"this run tested {_server(self.bug)}; what follows is about {_server(bug)}")
+        if self.left_out:
+            found.append(f"the simulator ignores {listed(self.left_out)} of this run's plan")
+        return found
 
     def knobs_of(self, seed: int) -> Knobs | None:
         """Those to run this seed with; None: its own."""
         return self.knobs if seed == self.seed else None
 
 
+def _server(bug: str) -> str:
+    return {"": "the correct server", "all": "each planted bug"}.get(bug, f"the planted bug {bug}")
+
+
 def given(path: Path) -> Given:
-    """A schedule's file, or a run's folder with what stands beside it.  Raises UsageError."""
+    """A schedule's file, or a run's folder with what stands beside it.
+
+    Raises UsageError, also for a run of any system but the one that the simulator runs.
+    """
     file = path / "schedule.json" if path.is_dir() else path
     if not file.is_file():
         raise UsageError(f"{path}: there is no schedule; give a schedule.json, or the folder of a run")
@@ -58,6 +79,7 @@ def given(path: Path) -> Given:
         schedule = schedules.load(file)
     except ScheduleError as error:
         raise UsageError(str(error)) from None
+    found = _beside(file.parent, schedule)
     if schedule.duration_s > DURATION_MAX_S:
         raise UsageError(
             f"{schedule.duration_s:g} s is longer than a simulated run may be",
@@ -65,14 +87,31 @@ def given(path: Path) -> Given:
             remedy=f"Give a schedule of at most {DURATION_MAX_S:.0f} s.",
         )
     check_events(schedule, events_of(registry.make(registry.DEFAULT, None, Ensemble({}))), str(file))
-    folder = file.parent
-    found = Given(schedule, servers=schedule.servers)
-    inputs = Inputs.beside(folder)
-    if inputs is not None:
-        found = Given(schedule, inputs.seed, inputs.servers, inputs.settings, inputs.bug, knobs=inputs.knobs)
-    elif (folder / "plan.toml").is_file():
-        found = _of_plan(folder / "plan.toml", schedule)
-    return msgspec.structs.replace(found, broken=broken_in(folder / "results.json") or ())
+    return msgspec.structs.replace(found, broken=broken_in(file.with_name("results.json")) or ())
+
+
+def _beside(folder: Path, schedule: Schedule) -> Given:
+    """What the best witness in the schedule's folder says of the run."""
+    if (inputs := Inputs.beside(folder)) is not None:
+        seed, knobs = inputs.seed, inputs.knobs
+        return Given(schedule, seed, inputs.servers, inputs.settings, inputs.bug, knobs=knobs, of_a_run=True)
+    if (folder / "plan.toml").is_file():
+        return _of_plan(folder / "plan.toml", schedule)
+    if (tested := run_op.tested_in(folder)) is None:
+        return Given(schedule, servers=schedule.servers)
+    if tested.system != registry.DEFAULT:
+        raise _not_simulated(folder, tested.system, "--hosts", "HOSTS", "--system", "SYSTEM")
+    return Given(schedule, servers=schedule.servers, bug=tested.bug, of_a_run=True)
+
+
+def _not_simulated(folder: Path, system: str, *options: str) -> UsageError:
+    again = shlex.join(["onethrone", "run", "--schedule", str(folder), *options])
+    return UsageError(
+        f"this run tested {system}, and the simulator runs only Onethrone's own server",
+        where=str(folder),
+        remedy=f"Repeat its faults on hosts with `{again}`. To try them on our own server instead, "
+        "copy schedule.json to another folder.",
+    )
 
 
 def _of_plan(path: Path, schedule: Schedule) -> Given:
@@ -82,13 +121,25 @@ def _of_plan(path: Path, schedule: Schedule) -> Given:
     from harness.plan.file import load
 
     try:
-        plan = checks.check(load(path), path)
+        plan = load(path)
+        system = plans.system_name(plan) if plan.hosts.systems else plan.system
+        if system == registry.DEFAULT:  # to check another system's plan would load its plug-in
+            plan = checks.check(plan, path)
     except UsageError as error:
         raise UsageError(
             error.what, remedy="Restore the run's plan, or give a copy of its schedule.json alone."
         ) from None
-    settings, ensemble = ensembles.of_plan(plan), plan.ensemble
-    return Given(schedule, None, len(plans.host_names(plan)), settings, ensemble.bug, system=plans.system_name(plan))
+    if system != registry.DEFAULT:
+        raise _not_simulated(path.parent, system)
+    unsimulated = {
+        "[bounds]": plan.bounds != plans.BoundsPlan(),
+        "max_down": plan.nemesis.max_down,
+        "never": plan.nemesis.never,
+        "settle_s": plan.nemesis.settle_s,
+    }
+    left_out = tuple(name for name, is_set in unsimulated.items() if is_set)
+    servers, settings = len(plans.host_names(plan)), ensembles.of_plan(plan)
+    return Given(schedule, None, servers, settings, plan.ensemble.bug, of_a_run=True, left_out=left_out)
 
 
 def broken_in(path: Path) -> tuple[str, ...] | None:

@@ -127,11 +127,11 @@ class World(Ground):
     # ---- the lives of a server -------------------------------------------------------------------------------------
 
     def start(self, host: SimulatedHost) -> None:
-        """Its process begins; if it is paused, when it no longer is."""
+        """Its process begins; if it is paused, when it no longer is.  A fault that holds it down starts it later."""
         if host.process is not None:
             return
-        host.starting = bool(host.paused)
-        if host.starting:
+        host.starting = bool(host.paused) and not host.down
+        if host.paused or host.down:
             return
         host.lives += 1
         if not host.bends:

@@ -8,11 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 from checker.history import Op
 from harness import HarnessError
-from harness.cli.simulate import simulate_command
 from harness.results import explained
 from harness.simulator import explain, passing_run, turning_point
 from harness.simulator.branching import RunRecipe, continued
@@ -139,6 +137,17 @@ def test_the_nearest_passing_run_is_that_without_the_fault_that_matters() -> Non
     assert difference.other_op is None  # not the stop at the teardown
 
 
+def test_a_fault_of_many_parts_is_left_out_as_a_whole() -> None:
+    rolling = Fault(id="f1", kind="rolling-restart", at_s=1.0, for_s=4.5, targets="oldest")
+    recipe = RECIPE._replace(schedule=Schedule(7, 3, 26.0, 1.0, 6.0, 16.0, (rolling,)))
+    run = recipe.run()
+    last = run.verdict.violations[-1]
+    assert any(op.process == "nemesis" and op.value["fault"] == "f1_2" and op.time < last.time for op in run.ops)
+    found = passing_run.find(recipe, run.ops, last)
+    assert found is not None
+    assert found[1].passing == "without f1 (rolling-restart)"
+
+
 def reports(*said: tuple[int, str, str]) -> list[Op]:
     state = {"phase": "discovery", "round": 1, "vote": {"leader": 2}, "leader": 2, "epoch": None}
     return [
@@ -171,21 +180,10 @@ def test_a_damaged_explanation_is_as_good_as_none(tmp_path: Path) -> None:
     assert explained.read(tmp_path) is None
 
 
-def test_a_run_of_too_many_steps_is_not_repeated_and_says_so(tmp_path: Path) -> None:
+def test_a_run_of_too_many_steps_is_not_repeated_and_says_so(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     run = replace(RECIPE.run(), steps=explain.STEPS_MAX + 1)
-    said: list[str] = []
-    assert explain.explain_if_possible(RECIPE, run, tmp_path, 1, said.append) is None
-    assert "too large to explain (100,001 steps" in said[0]
+    assert explain.explain_if_possible(RECIPE, run, tmp_path, 1) is None
+    assert "too large to explain (100,001 steps" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
-
-
-def test_a_failure_that_cannot_be_explained_keeps_its_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def full(*_: object) -> None:
-        raise OSError(28, "No space left on device")
-
-    monkeypatch.setattr("harness.simulator.explain.explain", full)
-    words = ["--seed", "1", "--servers", "3", "--bug", "half-quorum", "--results", str(tmp_path)]
-    ended = CliRunner().invoke(simulate_command, words, standalone_mode=False)
-    assert ended.return_value == 1, ended.exception
-    assert ended.stdout.startswith("Invalid: ")
-    assert "No space left on device" in ended.stderr

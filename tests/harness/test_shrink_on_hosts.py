@@ -49,14 +49,20 @@ class Hosts:
 @pytest.fixture
 def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) -> Callable[..., ShrunkOnHosts]:
     def shrunk(
-        hosts: Hosts, *, tries: int = 2, failures: int = 1, budget_s: float = 1000, runs_max: int = 1000
+        hosts: Hosts,
+        *,
+        tries: int = 2,
+        failures: int = 1,
+        budget_s: float = 1000,
+        runs_max: int = 1000,
+        system: str = "etcd",
     ) -> ShrunkOnHosts:
         """Each run takes a second."""
         monkeypatch.setattr(on_hosts, "carry_out", hosts.carry_out)
         monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
         out = tmp_path / "small"
         return shrink_on_hosts(
-            Plan(),
+            Plan(system=system),
             schedule,
             "unique-leader",
             out,
@@ -108,6 +114,22 @@ def test_a_spent_budget_keeps_the_best_so_far(shrink: Callable[..., ShrunkOnHost
     found = shrink(Hosts({"f1"}), **budget)
     assert (found.whole, found.runs) == (False, 4)
     assert 1 <= found.faults < 4
+
+
+def test_a_search_that_was_interrupted_in_its_first_run_goes_on(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    class Interrupted(Hosts):
+        def carry_out(self, plan: Plan, results: Path, _: Any) -> Any:
+            return SimpleNamespace(interrupted=True, failure="interrupted", folder=folders.create(results, "shrunk"))
+
+    with pytest.raises(KeyboardInterrupt):
+        shrink(Interrupted({"f2"}))
+    assert shrink(Hosts({"f2"})).faults == 1
+
+
+def test_the_runs_of_one_system_do_not_answer_for_another(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    shrink(Hosts({"f2"}), runs_max=1)
+    with pytest.raises(UsageError, match="its runs tested another system"):
+        shrink(Hosts({"f2"}), system="nats")
 
 
 def test_a_folder_of_something_else_is_refused(shrink: Callable[..., ShrunkOnHosts], tmp_path: Path) -> None:

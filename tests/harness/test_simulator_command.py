@@ -17,7 +17,9 @@ import msgspec
 import pytest
 
 from harness.cli.onethrone import main
-from harness.plan.schema import EnsemblePlan, HostsPlan, Plan
+from harness.plan.schema import BoundsPlan, EnsemblePlan, HostsPlan, Plan
+from harness.simulator.branching import RunRecipe
+from harness.simulator.clock import SECOND
 from harness.simulator.inputs import Inputs
 from harness.simulator.knobs import Knobs
 from harness.simulator.simulated_run import SimulatorSettings
@@ -342,3 +344,69 @@ def test_where_no_run_can_be_kept_no_campaign_begins(tmp_path: Path, capsys: pyt
     for results in (file, file / "below"):
         assert simulate("--seeds", "0:1", "--jobs", 1, "--results", results) == 254
         assert "no run can be kept there" in capsys.readouterr().err
+
+
+# ---- a run that is given ---------------------------------------------------------------------------------------------
+
+
+SHORT = Schedule(1, 3, 26.0, 1.0, 6.0, 16.0, (Fault("f1", "kill", 2.0, 1.0, "leader"),))
+LAB = HostsPlan(lab=3)
+
+
+@pytest.mark.parametrize(
+    ("plan", "system"),
+    [
+        ('system = "nats"', "nats"),
+        ('[hosts.systems]\nn2 = "zookeeper"', "onethrone-zookeeper"),
+        (f'system = "{Path(__file__).parents[2] / "examples" / "redis-sentinel.toml"}"', "redis-sentinel.toml"),
+    ],
+)
+@pytest.mark.parametrize("name", ["", "schedule.json"])
+def test_a_run_of_another_system_is_refused_with_the_command_that_fits(
+    plan: str, system: str, name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    SHORT.save(tmp_path / "schedule.json")
+    (tmp_path / "plan.toml").write_text(f"{plan}\n[hosts]\nlab = 3\n")
+    assert simulate("--schedule", tmp_path / name, "--seeds", "0:2", "--results", tmp_path / "results") == 254
+    said = capsys.readouterr().err
+    assert f"{system}, and the simulator runs only" in said
+    assert f"`onethrone run --schedule {tmp_path}`" in said
+
+
+def test_without_a_plan_the_history_says_what_was_tested(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    SHORT.save(tmp_path / "schedule.json")
+    first = {"index": 0, "time": 0, "process": "controller", "type": "info", "f": "run"}
+    for tested, code in (({"system": "etcd"}, 254), ({"system": "onethrone", "bug": "forgets-epoch"}, 1)):
+        (tmp_path / "history.jsonl").write_text(json.dumps(first | {"value": tested}) + "\n")
+        assert simulate("--schedule", tmp_path, "--seed", 1, "--no-explain", "--results", tmp_path / "results") == code
+    assert "this run tested etcd" in capsys.readouterr().err
+
+
+def test_what_differs_from_the_given_run_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def said(plan: Plan, *words: str) -> str:
+        (tmp_path / "plan.toml").write_text(plan.to_toml())
+        simulate("--schedule", tmp_path, "--seed", 1, "--no-explain", "--results", tmp_path / "results", *words)
+        return capsys.readouterr().err
+
+    SHORT.save(tmp_path / "schedule.json")
+    planted = Plan(hosts=LAB, ensemble=EnsemblePlan(bug="forgets-epoch"))
+    assert said(planted) == ""
+    assert "the planted bug forgets-epoch; what follows is about the correct server" in said(planted, "--bug", "none")
+    assert "ignores [bounds]" in said(Plan(hosts=LAB, bounds=BoundsPlan(convergence_s=1)))
+
+
+def test_a_run_with_two_branches_at_one_instant_is_repeated_and_branched_again(tmp_path: Path) -> None:
+    def again(*words: str) -> bytes:
+        assert simulate("--schedule", tmp_path / "run", "--results", tmp_path, *words) == 0
+        return (tmp_path / "latest" / "history.jsonl").read_bytes()
+
+    (tmp_path / "run").mkdir()
+    recipe = RunRecipe(1, 3, SHORT).branch(SECOND, 9).branch(SECOND, 2)
+    assert recipe.run(keep=tmp_path / "run").history() == again()
+    assert recipe.branch(3 * SECOND, 5).run().history() == again("--seed", "1", "--branches", "3:5")
+
+
+def test_a_branch_after_the_end_of_the_run_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert simulate("--seed", 1, "--servers", 3, "--branches", "5:1,500:7", "--results", tmp_path) == 254
+    assert re.search(r"--branches: the run ends at 6\d\.\d+ s, before 500 s", capsys.readouterr().err)
+    assert not list(tmp_path.iterdir())

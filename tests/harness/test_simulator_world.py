@@ -453,6 +453,17 @@ def test_a_server_that_is_started_while_it_is_paused_begins_when_that_is_over() 
     assert isinstance(host.process, SimulatedProcess)
 
 
+def test_a_start_that_waited_for_a_pause_does_not_happen_while_another_fault_has_the_server_down() -> None:
+    ensemble = Ensemble()
+    ensemble.settle()
+    faults = (("p", "pause", 1.0, 3.0), ("a", "kill", 1.5, 0.5), ("b", "kill", 3.0, 5.0))
+    ensemble.carry_out(*(Fault(*fault, "all") for fault in faults))
+    ensemble.until(lambda: ensemble.is_over("p"))
+    assert [host.process for host in ensemble.world.hosts.values()] == [None] * 3
+    ensemble.until(lambda: ensemble.is_over("b"))
+    assert [host.lives for host in ensemble.world.hosts.values()] == [2] * 3
+
+
 # ---- clients ---------------------------------------------------------------------------------------------------------
 
 
