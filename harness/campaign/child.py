@@ -21,8 +21,10 @@ import signal
 import subprocess
 import sys
 import time
+from itertools import pairwise
 from pathlib import Path
 
+WORKER = "harness.campaign.work"
 KILLED_S = 10.0
 """For a process that was killed to be gone."""
 
@@ -38,7 +40,7 @@ class Child:
         self._until = float("inf")
         self._kill_at = float("inf")
         self._doing = ""
-        command = [sys.executable, "-m", "harness.campaign.work", str(os.getpid()), *words]
+        command = [sys.executable, "-m", WORKER, str(os.getpid()), *words]
         with (folder / "out").open("wb") as out, (folder / "log").open("ab") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=out, stderr=log, start_new_session=True
@@ -81,29 +83,29 @@ def kill_session(pid: int) -> None:
         os.killpg(pid, signal.SIGKILL)
 
 
-def alive(words: list[bytes]) -> list[int]:
-    """Processes whose command line has all these words, each somewhere: children whose controller died."""
+def alive(campaign: Path) -> list[int]:
+    """The processes that work for the campaign in this folder: one of their arguments is it, or a path inside it."""
     found = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit() and int(entry.name) != os.getpid():
             with contextlib.suppress(OSError):
-                line = (entry / "cmdline").read_bytes()
-                if line and all(word in line for word in words):
+                words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
+                if ("-m", WORKER) in pairwise(words) and any(Path(word).is_relative_to(campaign) for word in words):
                     found.append(int(entry.name))
     return found
 
 
-def end_orphans(words: list[bytes], end_s: float) -> int:
+def end_orphans(campaign: Path, end_s: float) -> int:
     """Waits until the children of a controller that died are gone: the kernel told them to end.  How many there were.
 
     What is left after `end_s` is killed.
     """
-    first = alive(words)
+    first = alive(campaign)
     kill_at = time.monotonic() + end_s
     left = first
     while left and (now := time.monotonic()) < kill_at + KILLED_S:
         for pid in left if now >= kill_at else ():
             kill_session(pid)
         time.sleep(0.05)
-        left = alive(words)
+        left = alive(campaign)
     return len(first)

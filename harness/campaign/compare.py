@@ -223,9 +223,9 @@ def _time(world: str, fault: str, old: Lengths, new: Lengths, level: float) -> T
     return TimesInNights(world, fault, old.quantile(0.5), new.quantile(0.5), old.count, new.count, chance, result)
 
 
-def _sample(lengths: Lengths) -> list[float]:
-    """The lengths, each as the middle of its bin."""
-    return [10 ** ((place + 0.5) / BINS_A_DECADE) for place, count in lengths.bins.items() for _ in range(count)]
+def _sample(lengths: Lengths) -> dict[float, int]:
+    """How many lengths there are, by the middle of their bin."""
+    return {10 ** ((place + 0.5) / BINS_A_DECADE): count for place, count in lengths.bins.items()}
 
 
 def _doubts(old: _ReadNight, new: _ReadNight) -> Iterator[str]:

@@ -374,8 +374,7 @@ class Controller:
     def _take_up(self) -> None:
         """What the controller before left: its children are ended, its jobs are judged, gone on with, or begun."""
         self.books.open()
-        words = [b"harness.campaign.work", os.fsencode(self.folder)]
-        left = end_orphans(words, self.plan.deadlines.end_s)
+        left = end_orphans(self.folder, self.plan.deadlines.end_s)
         if left:
             self._say(f"{number(left, 'process of', 'processes of')} the controller before ended")
         for open_ in list(self.books.tally.open.values()):

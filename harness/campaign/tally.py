@@ -272,9 +272,9 @@ DONE = "the time is up"
 
 
 def number(count: int, one: str, many: str = "") -> str:
-    """1 run, 2 runs."""
+    """1 run, 2,800 runs."""
     words = one if count == 1 else many or f"{one}s"
-    return f"{count:,} {words}".replace(",", "\u202f")
+    return f"{count:,} {words}"
 
 
 def add_up(folder: Path, entries: Iterable[dict[str, Any]] | None = None) -> Tally:

@@ -1,9 +1,9 @@
 """Every run and campaign of a results folder, as rows of a table.
 
-The model.  A folder that holds `summary.json` or `campaign.jsonl` and no history is a campaign; one that holds a
-history or `results.json` is a run.  Anything else is looked through for such folders, a campaign too.  A row is made
-from `results.json` (or `summary.json`) and the history's first line, and kept until one of the files it was made from
-changes: looking again at thousands of finished runs costs two `stat` calls each, and no history is read.
+The model.  A folder that holds a history or `results.json` is a run.  One that holds a file of `_SERIES` instead is a
+series of runs: a campaign, a failover measurement, a bisection or a preflight.  Any folder but a run is searched for
+more.  A row is made from `results.json` (or the file of the series) and the history's first line, and kept until one of
+these files changes.  Looking again at thousands of finished runs costs two `stat` calls each, and reads no history.
 
 A run without `results.json` is "going on" while its history grows, and otherwise has no verdict: it was cut off.
 """
@@ -25,6 +25,9 @@ import msgspec
 
 from checker.history import NO_JSON, why_no_json
 from harness.plan.toml import DOTS_MAX
+from harness.runs.bisect.bisection import Bisection
+from harness.runs.failover.figures import Failover
+from harness.runs.failover.words import headline
 from harness.serve.tree import NotThere, Tree
 
 DEPTH_MAX = 6
@@ -45,6 +48,16 @@ _STAMP = re.compile(r"(\d{8}T\d{6})Z(?:-\d+)?")
 
 _SEED = re.compile(r"(?<!\S)seed\s+(\d+)(?!\S)")
 
+_RUNS = ("run", "simulated")
+_SERIES = {
+    "summary.json": "campaign",
+    "campaign.jsonl": "campaign",
+    "failover.json": "failover",
+    "bisect.json": "bisect",
+    "preflight.json": "preflight",
+}
+"""The kind of series by the file that marks its folder."""
+
 WORDS: dict[object, str] = {True: "valid", False: "invalid", "unknown": "unknown"}
 
 
@@ -57,7 +70,7 @@ class CatalogueRow:
     place: str
     """The same for people."""
     kind: str
-    """ "run", "simulated" or "campaign"."""
+    """ "run", "simulated", or a kind of series: "campaign", "failover", "bisect", "preflight"."""
     verdict: str
     """ "valid", "invalid", "unknown", "going on", or "none"."""
     when: float
@@ -79,8 +92,8 @@ class CatalogueRow:
 
     @property
     def judged(self) -> bool:
-        """It has a verdict, or it is a campaign (whose runs are judged)."""
-        return self.kind == "campaign" or self.verdict not in ("going on", "none")
+        """It has a verdict, or it is a series (whose runs are judged)."""
+        return self.kind not in _RUNS or self.verdict not in ("going on", "none")
 
     @property
     def date(self) -> str:
@@ -111,11 +124,11 @@ class _Results(msgspec.Struct):
 
 
 class _Summary(msgspec.Struct):
-    """The part of a campaign's `summary.json` that the table shows."""
+    """The part of a campaign's `summary.json`, or of `preflight.json`, that the table shows."""
 
     valid: bool | str
     summary: str = ""
-    name: str = ""
+    system: str = ""
 
 
 class _FirstOp(msgspec.Struct):
@@ -209,8 +222,7 @@ class Catalogue:
             except OSError:
                 continue
             run = "results.json" in names or _has_history(names)
-            campaign = not run and _is_campaign(names)
-            if run or campaign:
+            if run or _series_file(names):
                 yield entry.path, about, names
             if not run and depth < DEPTH_MAX:
                 yield from self._walk(entry.path, depth + 1, now)
@@ -232,13 +244,14 @@ def _has_history(names: frozenset[str]) -> bool:
     return "history.jsonl" in names or any(name.startswith("history.jsonl") for name in names)
 
 
-def _is_campaign(names: frozenset[str]) -> bool:
-    return not names.isdisjoint(("summary.json", "campaign.jsonl")) and not _has_history(names)
+def _series_file(names: frozenset[str]) -> str:
+    """The file that makes a folder a series of runs; empty if it is none."""
+    return "" if _has_history(names) else next((name for name in _SERIES if name in names), "")
 
 
 def _key(path: str, about: os.stat_result, names: frozenset[str]) -> tuple[int, ...]:
     """Changes when what a row is made of does: an entry of the folder, or the file that is written over in place."""
-    name = "results.json" if "results.json" in names else "summary.json" if "summary.json" in names else ""
+    name = "results.json" if "results.json" in names else _series_file(names)
     if not name:
         return (about.st_mtime_ns,)
     try:
@@ -250,7 +263,7 @@ def _key(path: str, about: os.stat_result, names: frozenset[str]) -> tuple[int, 
 
 def _going_on(known: _KnownFolder, path: str, now: float) -> CatalogueRow:
     row = known.row
-    if row.verdict != "none" or row.kind == "campaign" or "results.json" in known.names:
+    if row.verdict != "none" or row.kind not in _RUNS or "results.json" in known.names:
         return row
     try:
         quiet_s = now - os.stat(f"{path}/history.jsonl", follow_symlinks=False).st_mtime
@@ -272,9 +285,9 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogueRow:
         "report": "report.html" in names,
     }
     try:
-        if _is_campaign(names):
-            about |= {"kind": "campaign", "sentence": "It has no summary yet."}
-            about |= _of_campaign(_read(tree, folder / "summary.json")) if "summary.json" in names else {}
+        if file := _series_file(names):
+            about |= {"kind": _SERIES[file], "sentence": "It has no summary yet."}
+            about |= _of_series(_SERIES[file], _read(tree, folder / file)) if file.endswith(".json") else {}
         else:
             about |= _of_run(tree, folder, names)
             if "results.json" in names:
@@ -350,9 +363,24 @@ def _of_results(text: bytes) -> dict[str, Any]:
     }
 
 
-def _of_campaign(text: bytes) -> dict[str, Any]:
+def _of_series(kind: str, text: bytes) -> dict[str, Any]:
+    """The verdict is the one that the command's exit code gives; a series that is not finished has none."""
+    if kind == "failover":
+        measured = msgspec.json.decode(text, type=Failover)
+        verdict = "none" if measured.to_go and not measured.broken else WORDS[measured.valid]
+        return {"verdict": verdict, "sentence": headline(measured), "system": _text(", ".join(measured.systems))}
+    if kind == "bisect":
+        bisection = msgspec.json.decode(text, type=Bisection)
+        answer, system = bisection.answer(), _text(bisection.system)
+        if bisection.next() is not None:
+            return {"sentence": "It is not finished.", "system": system}
+        return {"verdict": "valid" if answer.release else "unknown", "sentence": answer.sentence, "system": system}
     summary = _summary.decode(text)
-    return {"verdict": WORDS.get(summary.valid, "unknown"), "sentence": summary.summary}
+    return {
+        "verdict": WORDS.get(summary.valid, "unknown"),
+        "sentence": summary.summary,
+        "system": _text(summary.system),
+    }
 
 
 def _text(value: object) -> str:

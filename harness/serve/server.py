@@ -450,7 +450,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         return _DOWNLOADS.get(suffix, "application/octet-stream"), FILE, {"Content-Disposition": "attachment"}
 
     def _is_report(self, real: Path) -> bool:
-        """A report is in the folder of a run or a campaign itself; what a host left is in a folder below."""
+        """A report is in the folder of a run or a series of runs itself; what a host left is in a folder below."""
         return self.server.catalogue.row(real.parent) is not None
 
     def _range(self, size: int) -> tuple[int, int]:

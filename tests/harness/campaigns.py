@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from harness.campaign import journal
+from harness.campaign import child, journal
 from harness.campaign.tally import Tally, add_up
 
 ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
@@ -107,13 +107,4 @@ def kill_all(pids: list[int]) -> None:
 
 def children(campaign: Path) -> list[int]:
     """Processes that work for this campaign."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            try:
-                line = (entry / "cmdline").read_bytes()
-            except OSError:
-                continue
-            if b"harness.campaign.work" in line and os.fsencode(campaign) in line:
-                found.append(int(entry.name))
-    return found
+    return child.alive(campaign)

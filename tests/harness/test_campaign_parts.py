@@ -19,9 +19,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness import UsageError
-from harness.campaign import coverage, figures, follow, host_run, journal, signature, watch
+from harness.campaign import coverage, figures, follow, host_run, journal, signature, tally, watch
 from harness.campaign import outcome as outcomes
-from harness.campaign.child import Child
+from harness.campaign.child import Child, alive, end_orphans
 from harness.campaign.controller import Controller
 from harness.campaign.coverage import Coverage, Lengths
 from harness.campaign.journal import CampaignJournal, Job
@@ -29,6 +29,7 @@ from harness.campaign.ledger import Books
 from harness.campaign.outcome import CountedOutcome
 from harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, InSimulator, OnHosts, Retention
 from harness.campaign.tally import Tally, add_up
+from harness.watch.terminal import printable
 from tests.checker.story import Story, cut
 from tests.harness.campaigns import until
 
@@ -306,6 +307,26 @@ def test_a_child_that_hangs_is_asked_to_end_and_then_forced(tmp_path: Path) -> N
         time.sleep(0.02)
     assert code == -signal.SIGKILL
     assert child.why == "a nap took longer than 0.2 s"
+
+
+def test_a_campaign_that_is_resumed_ends_its_own_workers_and_no_others(tmp_path: Path) -> None:
+    folders = [tmp_path / "X", tmp_path / "X-2"]
+    workers = []
+    for folder in folders:
+        (folder / "runs").mkdir(parents=True)
+        workers.append(Child(["command", "serve", "--port", "0", "--results", str(folder / "runs")], folder, end_s=0))
+    try:
+        until(lambda: all(alive(folder) for folder in folders), "both have their command lines")
+        assert end_orphans(folders[0], end_s=0) == 1
+        assert until(workers[0].poll, "it is gone") == -signal.SIGKILL
+        assert alive(folders[1]) == [workers[1].pid]
+    finally:
+        workers[1].kill()
+        until(workers[1].poll, "it is gone")
+
+
+def test_a_large_count_reaches_the_terminal_as_it_is() -> None:
+    assert printable(tally.number(2800, "run")) == "2,800 runs"
 
 
 def test_a_child_that_was_killed_is_said_to_be_and_what_it_logged_last_is_no_reason(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import math
 import re
+import shutil
 from pathlib import Path
 
 import msgspec
@@ -17,14 +18,16 @@ from harness.cli.onethrone import main
 from harness.plan.hosts import HostsPlan
 from harness.plan.schema import Plan, system_of
 from harness.runs.failover import figures, page, ranks, words
-from harness.runs.failover.baseline import Baseline
+from harness.runs.failover.baseline import Baseline, judge
 from harness.runs.failover.figures import FILE, Failover, FailoverRow
+from harness.runs.failover.measuring import Measurement
 from harness.runs.failover.ranks import greater, least, quantile
 from harness.runs.failover.rounds import Round, rounds_of
 from harness.runs.failover.schedules import run_of
 from harness.simulator.knobs import Knobs
 from harness.simulator.run import simulate
 from harness.simulator.simulated_run import SimulatorSettings
+from harness.watch.progress import Progress
 from tests.checker.story import CONVERGENCE_S, Story, cut
 
 # ---- rounds ----------------------------------------------------------------------------------------------------------
@@ -191,6 +194,15 @@ def test_large_samples_have_nearly_the_same_result(monkeypatch: pytest.MonkeyPat
     assert greater([1.0] * 9, [1.0] * 9) == 1
 
 
+def test_a_histogram_is_ranked_as_its_numbers_are_however_many_there_are() -> None:
+    for times in (1, 100):
+        assert greater({1.0: times, 2.0: 3 * times}, {1.0: 2 * times, 0.5: 0}) == greater(
+            [1.0] * times + [2.0] * 3 * times, [1.0] * 2 * times
+        )
+    usual, slower = {100.0: 10**12, 200.0: 10**12}, {100.0: 10**12, 400.0: 10**12}
+    assert [judge(new, usual, 0.01)[1] for new in (usual, slower)] == ["not worse", "worse"]
+
+
 def test_quantiles() -> None:
     hundred = [float(n) for n in range(100, 0, -1)]
     assert [quantile(hundred, share) for share in (0.5, 0.9, 0.99)] == [50.5, 90, 99]
@@ -333,6 +345,20 @@ def test_wrong_input_is_refused_before_anything_is_made(
     assert says in capsys.readouterr().err
     assert ended.value.code == 254
     assert not results.exists()
+
+
+@pytest.mark.parametrize(("history", "broken"), [("bad-two-leaders-in-one-epoch", True), ("good-run", False)])
+def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement_invalid(
+    tmp_path: Path, history: str, broken: bool
+) -> None:
+    run = tmp_path / "runs" / "1-onethrone" / "20261201T210000Z"
+    run.mkdir(parents=True)
+    shutil.copy(Path(__file__).parents[1] / "histories" / f"{history}.jsonl", run / "history.jsonl")
+    plan = _asked("onethrone", ["pause"], 1, Plan(hosts=HostsPlan(make="lab:3")))
+    found = Measurement(tmp_path, plan, Progress(quiet=True)).found()
+    assert (found.valid is False, len(found.broken)) == (broken, int(broken))
+    assert words.table(found).startswith("Invalid: 1 run broke a promise.") == broken
+    assert (run / "report.html").is_file()
 
 
 def test_a_system_with_many_groups_is_measured_with_one_unless_the_command_line_says_otherwise() -> None:

@@ -5,14 +5,19 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import msgspec
+
 from harness.campaign.coverage import Coverage, Lengths
 from harness.campaign.report import write
+from harness.runs.bisect.bisection import Bisection, Outcome, ReleaseRun, TriedRelease
 from harness.serve.server import serving
 from tests.harness.nights import broke, night
 from tests.harness.serving import get
+from tests.harness.test_failover import measured, row
 
 FELL = broke("epochs", "n1's accepted epoch fell from 2 to 0")
 LOST = broke("durability", "<script>alert(1)</script> was lost")
+BISECTED: dict[str, Outcome] = {"1": "broken", "2": "held"}
 
 
 def test_each_night_says_which_of_its_failures_the_one_before_did_not_have(tmp_path: Path) -> None:
@@ -37,6 +42,33 @@ def test_each_night_says_which_of_its_failures_the_one_before_did_not_have(tmp_p
     ]
     assert "median" in page.body
     assert re.search(r"<title>2026-12-03 21:00:00: \d+</title>", page.body)
+
+
+def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path: Path) -> None:
+    releases = [TriedRelease(v, [ReleaseRun(outcome, "", "")]) for v, outcome in BISECTED.items()]
+    bisection = Bisection(
+        onethrone="1", began="", source="", system="nats", promise="votes", hosts="", asked=1, releases=releases
+    )
+    results = {
+        "failover": measured(row([1200.0])),
+        "bisect": bisection.to_dict(),
+        "preflight": {"valid": False, "summary": "No: votes did not hold", "system": "etcd"},
+    }
+    for kind, result in results.items():
+        folder = tmp_path / kind / "20261201T210000Z"
+        folder.mkdir(parents=True)
+        (folder / f"{kind}.json").write_bytes(msgspec.json.encode(result))
+        (folder / "report.html").write_text("<p>a page")
+    with serving(tmp_path) as server:
+        assert {each.kind: (each.verdict, each.sentence) for each in server.catalogue.rows()} == {
+            "failover": ("valid", "The longest median time without a leader is 1.20 s: onethrone, kill"),
+            "bisect": ("valid", "nats 2 is the first good release: votes breaks up to 1"),
+            "preflight": ("invalid", "No: votes did not hold"),
+        }
+        for kind in results:
+            page = f"/r/{kind}/20261201T210000Z/report.html"
+            assert page in get(server, "/").body
+            assert get(server, page).headers["content-type"].startswith("text/html")
 
 
 def test_results_without_a_campaign_say_how_to_make_one(tmp_path: Path) -> None:

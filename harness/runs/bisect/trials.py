@@ -4,7 +4,7 @@
     plan.toml     schedule.json          what every run has in common
     runs/0.3.14/<UTC time>/              each run, a folder as `onethrone run` leaves it
 
-A run that was interrupted does not count.  It is made again when the bisection goes on.
+A run that was interrupted counts only if it broke the promise.  Otherwise it is made again when the bisection goes on.
 """
 
 from __future__ import annotations
@@ -67,12 +67,14 @@ class Trials:
 
     def _run(self, release: TriedRelease, plan: Plan) -> None:
         outcome = carry_out(plan, self.folder / "runs", Progress(quiet=True))
+        shown = outcome_of(outcome.verdict, self.found.promise)
+        if shown == "broken" or not outcome.interrupted:
+            run = str(outcome.folder.path.relative_to(self.folder))
+            why = outcome.verdict.summary if shown == "broken" else outcome.failure or outcome.verdict.summary
+            release.runs.append(ReleaseRun(shown, run, why))
+            self._write()
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
-        shown = outcome_of(outcome.verdict, self.found.promise)
-        run = str(outcome.folder.path.relative_to(self.folder))
-        release.runs.append(ReleaseRun(shown, run, outcome.failure or outcome.verdict.summary))
-        self._write()
         words = {"broken": f"{self.found.promise} is broken", "held": f"{self.found.promise} holds"}
         number = f"run {len(release.runs)} of {self.found.asked}"
         self._say(f"{release.version}, {number}: {words.get(shown, f'unknown: {release.runs[-1].summary}')}")

@@ -14,14 +14,14 @@ The rules:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
 from pathlib import PurePath
 from statistics import fmean
 from typing import Literal, NamedTuple, get_args
 
 from harness import UsageError
 from harness.runs.failover.figures import ComparedWith, Comparison, Failover, FailoverRow, Figure, sample
-from harness.runs.failover.ranks import greater, least
+from harness.runs.failover.ranks import Sample, greater, least
 from harness.systems import notation
 
 LEVEL = 0.01
@@ -85,10 +85,15 @@ def _compare(row: FailoverRow, baseline: FailoverRow, figure: Figure, level: flo
     return Comparison(row.system, baseline.system, row.fault, figure, fmean(old), fmean(new), chance, result)
 
 
-def judge(new: Sequence[float], old: Sequence[float], level: float, *, any_rise: bool = False) -> tuple[float, Change]:
+def judge(new: Sample, old: Sample, level: float, *, any_rise: bool = False) -> tuple[float, Change]:
     """Whether a sample in milliseconds is worse than an older one, by the rules above, and the chance of its ranks."""
-    chance = greater(new, old)
-    if least(len(new), len(old)) >= level:
+    after, before = Counter(new), Counter(old)
+    chance = greater(after, before)
+    if least(after.total(), before.total()) >= level:
         return chance, "too few rounds"
-    longer = any_rise or fmean(new) > 1.1 * fmean(old) + 20
+    longer = any_rise or _mean(after) > 1.1 * _mean(before) + 20
     return chance, "worse" if chance < level and longer else "not worse"
+
+
+def _mean(counts: Counter[float]) -> float:
+    return fmean(list(counts), list(counts.values()))

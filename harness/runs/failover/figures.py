@@ -132,8 +132,8 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def valid(self) -> Valid:
-        """False: something got worse.  "unknown": too few rounds tell, or there is a row without any."""
-        if self.compared is not None and self.compared.count("worse"):
+        """False: a run broke a promise, or something got worse.  "unknown": too few rounds, or a row without any."""
+        if self.broken or (self.compared is not None and self.compared.count("worse")):
             return False
         few = self.compared is not None and self.compared.count("too few rounds")
         return "unknown" if few or not all(sample(row.rounds, "failures") for row in self.rows) else True

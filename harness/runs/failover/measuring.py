@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,12 +27,12 @@ from harness.plan.file import load as load_plan
 from harness.plan.hosts import host_spec
 from harness.plan.schema import Plan, host_names, system_of
 from harness.results import files, version
-from harness.results.folder import check_name
+from harness.results.folder import RunFolder, check_name
 from harness.runs.failover import figures, page, schedules
 from harness.runs.failover.baseline import Baseline
 from harness.runs.failover.figures import BrokenRun, Failover, FailoverRow
 from harness.runs.failover.rounds import Round, RunRounds, read_rounds
-from harness.runs.run import carry_out
+from harness.runs.run import carry_out, judge
 from harness.watch.progress import Progress
 
 FRUITLESS_MAX = 3
@@ -180,12 +181,18 @@ class Measurement:
 
     def _broken(self, target: Target) -> Iterator[BrokenRun]:
         for path in self._folders(target):
-            try:
-                verdict = msgspec.json.decode(files.read(path / "results.json"), type=_RunVerdict)
-            except (OSError, *NO_JSON):
-                continue  # it was killed before its verdict
-            if verdict.valid is False:
+            verdict = self._verdict(RunFolder(path, self.folder / "runs"))
+            if verdict is not None and verdict.valid is False:
                 yield BrokenRun(str(path.relative_to(self.folder)), verdict.summary)
+
+    def _verdict(self, run: RunFolder) -> _RunVerdict | None:
+        """The verdict on a run.  One that was killed before it had any is judged now; None: it left no history."""
+        with suppress(OSError, *NO_JSON):
+            return msgspec.json.decode(files.read(run.verdict), type=_RunVerdict)
+        with suppress(HistoryError):
+            verdict = judge(run, Progress(quiet=True)).verdict
+            return _RunVerdict(verdict.valid, verdict.summary)
+        return None
 
     def _write(self) -> None:
         """Raises HarnessError where there is no room."""

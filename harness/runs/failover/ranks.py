@@ -17,10 +17,13 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 EXACT_MAX = 60
 """Numbers in both samples together.  Counting takes 50 ms for as many."""
+
+Sample = Sequence[float] | Mapping[float, int]
+"""The numbers, or how often each occurs."""
 
 
 def quantile(numbers: Sequence[float], share: float) -> float:
@@ -32,27 +35,32 @@ def quantile(numbers: Sequence[float], share: float) -> float:
     return ordered[at]
 
 
-def greater(after: Sequence[float], before: Sequence[float]) -> float:
+def greater(after: Sample, before: Sample) -> float:
     """The chance of ranks as high as those of `after`, if both samples come from one distribution."""
-    if not after or not before:
+    new = Counter(after)
+    both = new + Counter(before)
+    if new.total() in (0, both.total()):
         return 1.0
-    ranks = _doubled_ranks([*after, *before])
-    total = sum(ranks[: len(after)])
-    return (_exactly if len(ranks) <= EXACT_MAX else _nearly)(ranks, len(after), total)
+    rank = _doubled_ranks(both)
+    total = sum(rank[number] * count for number, count in new.items() if count)
+    if both.total() <= EXACT_MAX:
+        return _exactly([rank[number] for number in both.elements()], new.total(), total)
+    return _nearly(both, new.total(), total)
 
 
 def least(after: int, before: int) -> float:
     """The smallest result that `greater` can have for samples of these sizes: 1 for each choice of ranks."""
-    return 1 / math.comb(after + before, after)
+    fewer = min(after, before)
+    return 0.0 if fewer > EXACT_MAX else 1 / math.comb(after + before, fewer)  # 0 stands for less than 1e-35
 
 
-def _doubled_ranks(numbers: Sequence[float]) -> list[int]:
-    """Twice the rank of each, from 2 on: the mean of the ranks of equal numbers may end in a half."""
-    counts, doubled, below = Counter(numbers), dict[float, int](), 0
+def _doubled_ranks(counts: Counter[float]) -> dict[float, int]:
+    """Twice the rank of each number, from 2 on: the mean of the ranks of equal numbers may end in a half."""
+    doubled, below = dict[float, int](), 0
     for number in sorted(counts):
         doubled[number] = 2 * below + counts[number] + 1
         below += counts[number]
-    return [doubled[number] for number in numbers]
+    return doubled
 
 
 def _exactly(ranks: Sequence[int], size: int, total: int) -> float:
@@ -66,9 +74,9 @@ def _exactly(ranks: Sequence[int], size: int, total: int) -> float:
     return as_high % ((1 << width) - 1) / math.comb(len(ranks), size)  # the sum of the digits, by casting out nines
 
 
-def _nearly(ranks: Sequence[int], size: int, total: int) -> float:
-    count = len(ranks)
-    ties = sum(same**3 - same for same in Counter(ranks).values())
+def _nearly(counts: Counter[float], size: int, total: int) -> float:
+    count = counts.total()
+    ties = sum(same**3 - same for same in counts.values())
     variance = size * (count - size) / 12 * (count + 1 - ties / (count * (count - 1)))
     if not variance:
         return 1.0  # all numbers are equal

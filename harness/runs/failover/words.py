@@ -27,6 +27,8 @@ _OUTCOMES: dict[Outcome, str] = {
 
 def headline(found: Failover) -> str:
     """The answer in one sentence."""
+    if found.broken:
+        return f"Invalid: {counted(len(found.broken), 'run')} broke a promise"
     if found.to_go:
         return f"{counted(found.to_go, 'round is', 'rounds are')} still to be measured"
     if found.compared is not None:
