@@ -23,6 +23,8 @@ The rules:
     time has one fault during which that happens (`Kind.restarting`), with nothing beside it.
 9.  Some faults of one server may wait for an event (`triggers`) and then hit the server that reported it.  They have a
     generator of their own, and everything else is drawn as without them.
+10. The leader is isolated for all of act one, if partitions are allowed.  No fault of a bout outlasts a bound, and a
+    leader that is dead or paused cannot step down: only this cut tests `stepping-down` in every run.
 
 Example: `draw(7, 5)` is a minute for five servers, 24 faults of 13 kinds, with acts of 12 s at the end.
 """
@@ -57,6 +59,8 @@ RESTARTING = 3
 """The length of a fault during which the ensemble starts again, as a multiple of `restart_s`."""
 LASTING_BOUTS_MAX = 3
 """Maximum number of bouts that a fault outlasts."""
+ISOLATE = Card("partition", "", "isolate")
+"""What cuts the leader off for act one."""
 SHAPES_THAT_WAIT = ("isolate", "deaf", "mute")
 WAIT_MIN_S, WAIT_MAX_S = 0.5, 20.0
 """How long a fault may wait for its event; one with less time than this does not wait for any."""
@@ -96,6 +100,7 @@ def draw(
     lasting: float = 0.0,
     triggers: float = 0.0,
     events: Sequence[str] = (),
+    isolate_leader: bool | None = None,
 ) -> Schedule:
     """A schedule for `servers` voters.
 
@@ -104,8 +109,8 @@ def draw(
     acts at the end (a fifth of the whole, at most 30 s, if it is not given), `spared` how many voters, whichever they
     are, may be broken for good and leave a quorum (a minority of them if it is not given), `restart_s` how long servers
     that start together take to elect a leader (0: nobody says so), `lasting` the chance that a fault of one server,
-    other than a deposing one, outlasts its bout, `triggers` the chance that it waits for one of the `events`.  Raises
-    ScheduleError.
+    other than a deposing one, outlasts its bout, `triggers` the chance that it waits for one of the `events`,
+    `isolate_leader` whether rule 10 applies (by default, if partitions are among the kinds).  Raises ScheduleError.
     """
     _check_kinds(kinds, abilities)
     if servers < 3:
@@ -148,7 +153,8 @@ def draw(
         ]
         passing = [_lasting(longer, fault, begins, bout_s, fault_s, bouts_end, lasting) for fault in passing]
         drawn += [_waiting(waiting, fault, begins + bout_s, triggers, events) for fault in passing]
-    drawn += _for_good(rng, able, (servers - 1) // 2 if spared is None else spared, majority_at)
+    isolate_leader = ISOLATE.kind in able if isolate_leader is None else isolate_leader
+    drawn += _for_good(rng, able, (servers - 1) // 2 if spared is None else spared, majority_at, isolate_leader)
     drawn.sort(key=lambda fault: fault.at_s)
     return Schedule(
         seed=seed,
@@ -274,15 +280,20 @@ def _params(rng: random.Random, card: Card) -> Params:
     return {kind.name: kind.draw(rng, card.variant) for kind in in_turn}[card.kind]
 
 
-def _for_good(rng: random.Random, able: Collection[str], spared: int, majority_at_s: float) -> list[Fault]:
+def _for_good(
+    rng: random.Random, able: Collection[str], spared: int, majority_at_s: float, isolate_leader: bool
+) -> list[Fault]:
     """The leader and, where more may be spared, others; half a second before the storm is over."""
     cards = [card for card in for_good() if card.kind in able]
-    if not cards or not spared:
+    if not spared or not (cards or isolate_leader):
         return []
     words = ["leader", *["follower"] * (spared - 1)][: rng.randint(max(1, spared - 1), spared)]
+    dealt = [rng.choice(cards or [ISOLATE]) for _ in words[:4]]
+    if isolate_leader:
+        dealt[0] = ISOLATE
     return [
         Fault(id="", kind=card.kind, at_s=round(majority_at_s - 0.5 + 0.1 * index, 3), targets=word, shape=card.shape)
-        for index, (word, card) in enumerate((word, rng.choice(cards)) for word in words[:4])
+        for index, (word, card) in enumerate(zip(words, dealt, strict=False))
     ]
 
 

@@ -374,9 +374,10 @@ def reachable(kinds: Collection[str]) -> tuple[Table, Table, list[str]]:
     faults: Table = {}
     for card in cards:
         faults.setdefault(card.kind, {})[card.targets or LINKS] = 0
+    cut = storm.ISOLATE.kind in kinds  # then nothing else holds the leader in act one
     for card in storm.for_good():
         if card.kind in kinds:
-            faults.setdefault(card.kind, {}).update({"leader": 0, "follower": 0})
+            faults.setdefault(card.kind, {}).update({"follower": 0} if cut else {"leader": 0, "follower": 0})
     order = [*WORDS, LINKS]
     faults = {kind: {word: 0 for word in order if word in faults[kind]} for kind in KINDS if kind in faults}
     victims = {kind: dict.fromkeys(VICTIMS, 0) for kind in faults}

@@ -27,6 +27,7 @@ from nemesis.conductor import ARM, START, STOP, Arm, Conductor, Dispatch, Due, H
 from nemesis.faults import Fault, Order, Resolved, When
 from nemesis.limits import NO_LIMITS, Limits
 from nemesis.schedule import Schedule
+from nemesis.storm import ISOLATE
 from nemesis.targets import View
 
 LOG = logging.getLogger("onethrone.nemesis")
@@ -59,6 +60,7 @@ class ConductorOnHosts:
     ) -> None:
         """`arm` is needed for a schedule with faults that wait for an event; for `settle_s` see `NemesisPlan`."""
         self._conductor = Conductor(schedule, limits)
+        self._schedule = schedule
         self._send_all = send_all
         self._arm = arm
         self._waiting = sum(fault.when is not None for fault in schedule.faults)
@@ -84,6 +86,7 @@ class ConductorOnHosts:
                     wait_s = started + due.at_s - time.monotonic()
                     if any(self._record.failed.wait(slice_s) for slice_s in signals.slices(wait_s)):
                         break
+                    started += self._await_leader(due)
                     self._due(pool, due)
             finally:
                 self._over.set()
@@ -95,6 +98,20 @@ class ConductorOnHosts:
         began = time.monotonic()
         if not self._observer.wait(lambda seen: seen.converged(self._addresses), deadline_s):
             self._progress.say(f"not every server follows one leader after {deadline_s:g} s; going on")
+        return time.monotonic() - began
+
+    def _await_leader(self, due: Due) -> float:
+        """Before the leader is cut off for act one, waits until there is one; returns how long that took, in seconds.
+
+        That cut is the run's test of `stepping-down`, and the last bout may have left an election unfinished.
+        """
+        fault, schedule = due.fault, self._schedule
+        if fault is None or (due.step, fault.kind, fault.targets, fault.for_s) != (START, ISOLATE.kind, "leader", None):
+            return 0.0
+        if any(other.for_s and other.at_s <= due.at_s < schedule.end_s(other) for other in schedule.faults):
+            return 0.0  # waiting would prolong a fault that may be what prevents an election
+        began = time.monotonic()
+        self._observer.wait(lambda seen: seen.view().leader is not None, schedule.everyone_at_s - due.at_s)
         return time.monotonic() - began
 
     def _due(self, pool: ThreadPoolExecutor, due: Due) -> None:

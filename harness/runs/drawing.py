@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from checker import vocabulary
-from checker.promises.convergence import bound_ns
+from checker.promises import convergence, stepping_down
 from harness import UsageError
 from nemesis import storm
 from nemesis.faults import KINDS, usual
@@ -28,12 +28,13 @@ def draw(
     lasting: float = 0.0,
     triggers: float = 0.0,
     events: Collection[str] = (),
+    isolate_leader: bool | None = None,
 ) -> Schedule:
     """The schedule for a run whose op `run` has this value.
 
     `abilities` are those of every host, `kinds` those to draw from (empty is the usual ones that hosts can do),
     `cannot` kinds that make no sense for the system, `events` those that it reports, for which some faults wait
-    (`triggers`).  Raises ScheduleError.
+    (`triggers`).  For `isolate_leader` see `nemesis.storm.draw`.  Raises ScheduleError.
     """
     about = msgspec.convert(run, vocabulary.RunOp)
     if cannot:
@@ -52,12 +53,15 @@ def draw(
         lasting=lasting,
         triggers=triggers,
         events=tuple(events),
+        isolate_leader=isolate_leader,
     )
 
 
 def act_s(run: Mapping[str, Any]) -> float:
-    """The length of an act at the end: a third longer than the bound of `convergence`, or it could prove nothing."""
-    return round(4 / 3 * bound_ns(msgspec.convert(run, vocabulary.RunOp)) / 1e9, 3)
+    """The length of an act at the end: a third longer than the claimed bounds, or it could prove nothing."""
+    about = msgspec.convert(run, vocabulary.RunOp)
+    stepping_down_ns = 0 if "stepping-down" in about.unjudged else stepping_down.bound_ns(about)
+    return round(4 / 3 * max(convergence.bound_ns(about), stepping_down_ns) / 1e9, 3)
 
 
 def check_events(schedule: Schedule, events: Collection[str], where: str) -> None:

@@ -1,7 +1,8 @@
 """Six fixed faults for a cluster that is about to go live: which promises held, and how long it had no leader.
 
-The faults come one after the other, each on an ensemble that has settled: every server follows one leader.  Two acts at
-the end show that it converges with all servers.  It is an ordinary run, judged by the same checkers.
+The faults come one after the other, each on an ensemble that has settled: every server follows one leader.  The leader
+is cut off for longer than the system's bounds, which tests both of them.  The end shows that the ensemble converges
+with all servers.  It is an ordinary run, judged by the same checkers.
 
 The answer is "yes" only if every fault was verified and every promise that the system makes was shown to hold.
 """
@@ -21,6 +22,7 @@ from harness import UsageError
 from harness.plan.schema import Plan, host_names
 from harness.report.broken import PROMISES
 from harness.results import files
+from harness.runs import drawing
 from harness.runs.dry_run import RUN, system_there
 from harness.runs.failover import words
 from harness.runs.failover.rounds import Outcome, Round, read_rounds
@@ -34,7 +36,7 @@ from nemesis.schedule import Schedule
 from nemesis.wording import listed
 
 FILE = "preflight.json"
-COLD_START = "cold_start"
+COLD_START, LEADER_CUT = "cold_start", "leader"
 
 CALM_S, REST_S = 3.0, 2.0
 """Seconds before the first fault, and at least between two."""
@@ -44,7 +46,7 @@ COLD_S = 1.0
 FAULTS = {
     "kill": ("kill the leader", Fault("kill", "kill", 0, targets="leader")),
     "pause": ("pause the leader", Fault("pause", "pause", 0, targets="leader")),
-    "leader": ("cut off the leader", Fault("leader", "partition", 0, targets="leader", shape="isolate")),
+    LEADER_CUT: ("cut off the leader", Fault(LEADER_CUT, "partition", 0, targets="leader", shape="isolate")),
     "follower": ("cut off a follower", Fault("follower", "partition", 0, targets="follower", shape="isolate")),
     "one_way": ("cut one link one way", Fault("one_way", "partition", 0, targets="leader", shape="one-way")),
     COLD_START: (
@@ -106,32 +108,35 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
     """
     system, ensemble = system_there(plan, f"{plan.hosts.directory}/{RUN}")
     profile, names, wanted = system.profile(), host_names(plan), plan.nemesis.kinds
-    bound_s = value_of(plan, system, ensemble)["bounds"]["convergence_s"]
+    run = value_of(plan, system, ensemble)
     left_out = {} if cold_start else {COLD_START: "not asked for: --cold-start"}
     for name, (_, fault) in FAULTS.items():
         reasons = [why for host in names if (why := system.cannot(host).get(fault.kind))]
         if reasons or (wanted and fault.kind not in wanted):
             left_out[name] = reasons[0] if reasons else "not among the plan's kinds"
     faults = [fault for name, (_, fault) in FAULTS.items() if name not in left_out]
-    schedule = _schedule(faults, len(names), 2 * profile.detect_s + 1, round(4 / 3 * bound_s, 3))
+    schedule = _schedule(faults, len(names), 2 * profile.detect_s + 1, drawing.act_s(run))
     schedule, refused = within(schedule, limits_of(plan), names)
     if not schedule.faults:
         reasons = [f"{FAULTS[name][0]}: {why}" for name, why in (left_out | refused).items()]
         raise UsageError("\n".join(["none of the faults is possible here", *reasons]))
-    settle_s = bound_s + plan.time.start_s  # servers that were killed have to start first
+    settle_s = run["bounds"]["convergence_s"] + plan.time.start_s  # servers that were killed have to start first
     nemesis = msgspec.structs.replace(plan.nemesis, kinds=(), triggers=0.0, settle_s=settle_s)
     prepared = plan.replace(nemesis=nemesis, workload=workload(len(names)))
     return PreparedRun(prepared, profile.title or profile.name, schedule, left_out | refused)
 
 
-def _schedule(faults: Iterable[Fault], servers: int, for_s: float, act_s: float) -> Schedule:
+def _schedule(faults: Iterable[Fault], servers: int, for_s: float, past_bounds_s: float) -> Schedule:
+    """Each fault lasts `for_s`; the leader's cut and the last phase last `past_bounds_s`."""
+    lengths_s = {COLD_START: COLD_S, LEADER_CUT: max(for_s, past_bounds_s)}
     timed, at_s = [], CALM_S
     for fault in faults:
-        lasts_s = COLD_S if fault.id == COLD_START else for_s
+        lasts_s = lengths_s.get(fault.id, for_s)
         timed.append(msgspec.structs.replace(fault, at_s=round(at_s + REST_S, 3), for_s=round(lasts_s, 3)))
         at_s += REST_S + lasts_s
     ends_s = round(at_s + REST_S, 3)
-    return Schedule(0, servers, ends_s + 2 * act_s, CALM_S, ends_s, ends_s + act_s, tuple(timed))
+    everyone_at_s = ends_s + for_s  # no server stays broken in act one, so act two shows all that it would
+    return Schedule(0, servers, everyone_at_s + past_bounds_s, CALM_S, ends_s, everyone_at_s, tuple(timed))
 
 
 def fly(prepared: PreparedRun, folder: Path, progress: Progress) -> tuple[Preflight, RunOutcome]:

@@ -139,6 +139,7 @@ def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None =
             restart_s=profile.restart_s,
             triggers=plan.nemesis.triggers,
             events=events_of(system),
+            isolate_leader=False if plan.nemesis.never else None,  # isolating a server takes rules on every host
         )
     except TooShort as error:
         raise UsageError(str(error), where="--time-limit (in a plan, [time] limit_s)") from None

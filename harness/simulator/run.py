@@ -150,6 +150,8 @@ def drawn(seed: int, servers: int, settings: SimulatorSettings, knobs: Knobs, va
         lasting=knobs.lasting,
         triggers=knobs.triggers,
         events=EVENT_LINES,
+        # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
+        isolate_leader=True if knobs.kinds == draw_knobs(seed).kinds else None,
     )
 
 

@@ -127,6 +127,30 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
     assert first.time - began >= 0.3e9
 
 
+def test_the_cut_of_act_one_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
+    cut = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
+    schedule = Schedule(1, 3, duration_s=60, calm_s=0.0, majority_at_s=0.0, everyone_at_s=60, faults=(cut,))
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    observer = Observer(record, HOSTS, (), progress)
+
+    def elect() -> None:
+        observer.report("n2", "started", {}, controller_ns=time.monotonic_ns())
+        state = {"role": "LEADING", "leader": 2, "epoch": 1, "established": True}
+        observer.report("n2", "state", state, controller_ns=time.monotonic_ns())
+
+    def end_the_run(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+        record.failed.set()
+        return yes(orders)
+
+    election = threading.Timer(0.2, elect)
+    election.start()
+    ConductorOnHosts(schedule, end_the_run, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress).run()
+    election.join()
+    record.close()
+    first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
+    assert (first.value["targets"], first.value["reason"]) == (["n2"], "leader")
+
+
 def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path: Path) -> None:
     sent: list[str] = []
     path = tmp_path / "history.jsonl"

@@ -66,6 +66,14 @@ def test_a_correct_cluster_passes_and_one_with_a_planted_bug_does_not() -> None:
     assert [promise.held for promise in bad.promises if promise.promise == "epochs"] == ["no"]
 
 
+@pytest.mark.parametrize(
+    ("bug", "promise"), [("never-steps-down", "stepping-down"), ("leader-silence-ignored", "convergence")]
+)
+def test_the_leader_is_cut_off_for_long_enough_to_break_each_bound(bug: str, promise: str) -> None:
+    prepared = prepare(PLAN.replace(nemesis=NemesisPlan(kinds=("partition",))), cold_start=False)
+    assert promise in simulate(1, servers=3, schedule=prepared.schedule, bug=bug).broken
+
+
 @pytest.mark.parametrize("outcome", ["no leader", "not verified", "starved", "unknown"])
 def test_a_fault_that_showed_nothing_makes_the_answer_unknown(outcome: Outcome) -> None:
     found = answer(prepare(PLAN, cold_start=True), verdict("good-run"), rounds(outcome))

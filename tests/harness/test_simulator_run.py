@@ -138,7 +138,8 @@ def test_a_seeds_faults_are_of_its_own_kinds() -> None:
     for seed in narrow:
         settings = SimulatorSettings()
         schedule = drawn(seed, 5, settings, draw_knobs(seed), run_value(seed, 5, "", settings))
-        assert {fault.kind for fault in schedule.faults} <= set(draw_knobs(seed).kinds)
+        cut = next(fault for fault in schedule.faults if fault.for_s is None)  # of the leader, in every run
+        assert {fault.kind for fault in schedule.faults if fault is not cut} <= set(draw_knobs(seed).kinds)
 
 
 @pytest.mark.parametrize(

@@ -78,6 +78,15 @@ def test_each_bout_of_the_storm_takes_the_leader_its_throne_for_longer_than_it_t
         assert len(lasting) >= 4, seed
 
 
+@pytest.mark.parametrize("servers", [3, 5])
+def test_the_leader_is_cut_off_for_all_of_act_one_where_partitions_are_allowed(servers: int) -> None:
+    for seed in range(50):
+        for kinds, allowed in (((), True), (("kill", "pause"), False)):
+            first = next(fault for fault in draw(seed, servers, kinds=kinds).faults if fault.for_s is None)
+            assert first.targets == "leader"
+            assert ((first.kind, first.shape) == ("partition", "isolate")) == allowed
+
+
 def test_the_same_seed_draws_the_same_in_another_process_and_another_seed_another() -> None:
     script = "from nemesis.storm import draw; print(draw(7, 5).to_json())"
     texts = {

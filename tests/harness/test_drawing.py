@@ -1,0 +1,52 @@
+"""Every drawn schedule tests both bounds: it cuts the leader off for longer than either."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.plan.hosts import HostsPlan
+from harness.plan.schema import BoundsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
+from harness.runs import scheduling
+from harness.simulator.knobs import draw_knobs
+from harness.simulator.run import drawn_for
+from harness.simulator.simulated_run import SimulatorSettings
+from nemesis.schedule import Schedule
+
+PLAN = Plan(name="p", hosts=HostsPlan(lab=3))
+
+
+def cut_s(schedule: Schedule) -> float:
+    """The length of the longest isolation of the leader; 0 if there is none."""
+    cuts = [f for f in schedule.faults if (f.kind, f.targets, f.shape) == ("partition", "leader", "isolate")]
+    return max((schedule.end_s(cut) - cut.at_s for cut in cuts), default=0.0)
+
+
+@pytest.mark.parametrize(
+    "plan",
+    [
+        *(PLAN.replace(system=name) for name in ("onethrone", "zookeeper", "etcd")),
+        PLAN.replace(nemesis=NemesisPlan(max_down=1)),
+        PLAN.replace(bounds=BoundsPlan(stepping_down_s=30.0), time=TimePlan(limit_s=120.0)),
+    ],
+    ids=["onethrone", "zookeeper", "etcd", "max-down", "slow to step down"],
+)
+def test_a_run_on_hosts_cuts_the_leader_off_for_longer_than_both_bounds(plan: Plan) -> None:
+    system = system_of(plan)
+    bounds = scheduling.value_of(plan, system, ensemble_of(plan))["bounds"]
+    for seed in range(10):
+        schedule = scheduling.draw(plan.replace(seed=seed), system, {"nft"}).schedule
+        assert cut_s(schedule) > max(bounds["convergence_s"], bounds["stepping_down_s"])
+
+
+def test_where_a_spared_host_rules_the_cut_out_the_leader_is_taken_out_in_another_way() -> None:
+    plans = [PLAN.replace(seed=seed, nemesis=NemesisPlan(never=("n3",))) for seed in range(10)]
+    schedules = [scheduling.draw(plan, system_of(plan), {"nft"}).schedule for plan in plans]
+    assert any(fault.for_s is None for schedule in schedules for fault in schedule.faults)
+
+
+def test_a_simulated_seed_cuts_the_leader_off_unless_the_user_left_partitions_out() -> None:
+    own = [draw_knobs(seed) for seed in range(20)]
+    assert any(knobs.kinds and "partition" not in knobs.kinds for knobs in own)
+    for seed, knobs in enumerate(own):
+        assert cut_s(drawn_for(seed, 3, SimulatorSettings(), knobs)[0]) > 9
+        assert not cut_s(drawn_for(seed, 3, SimulatorSettings(), draw_knobs(seed, ("kill", "pause")))[0])
