@@ -288,9 +288,9 @@ def _for_good(
     if not spared or not (cards or isolate_leader):
         return []
     words = ["leader", *["follower"] * (spared - 1)][: rng.randint(max(1, spared - 1), spared)]
-    dealt = [rng.choice(cards or [ISOLATE]) for _ in words[:4]]
+    dealt = [rng.choice(cards) for _ in words[:4] if cards]
     if isolate_leader:
-        dealt[0] = ISOLATE
+        dealt[:1] = [ISOLATE]
     return [
         Fault(id="", kind=card.kind, at_s=round(majority_at_s - 0.5 + 0.1 * index, 3), targets=word, shape=card.shape)
         for index, (word, card) in enumerate(zip(words, dealt, strict=False))

@@ -126,7 +126,8 @@ def test_no_message_arrives_before_it_was_sent_and_each_connection_keeps_its_ord
 
 def test_a_window_has_what_was_sent_received_or_under_way_in_it(found: Exchange) -> None:
     whole = list(found)
-    since, until = whole[len(whole) // 3].sent_ns, whole[len(whole) // 2].sent_ns
+    under_way = next(m for m in whole[len(whole) // 3 :] if (m.received_ns or 0) > m.sent_ns)
+    since, until = under_way.sent_ns + 1, whole[len(whole) // 2].sent_ns
     inside = list(found.within(since, until))
 
     def belongs(m: Message) -> bool:
