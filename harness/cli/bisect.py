@@ -115,14 +115,12 @@ def bisect(
         made = _begun(plan, results)
     trials = Trials(made.path, found, say)
     say(f"this bisection is kept in {made.path}")
-    made.begin()
     try:
-        trials.carry_out()
+        with made.in_progress(has_verdict=False):
+            trials.carry_out()
     except BaseException:  # whatever ended it, it can go on
         say(f"go on with: onethrone bisect --resume {made.path}")
         raise
-    finally:
-        made.end()
     answer = found.answer()
     if as_json:
         click.echo(json.dumps({**found.to_dict(), "folder": str(made.path), "report": str(made.report)}))

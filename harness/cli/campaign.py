@@ -120,11 +120,8 @@ def _carry_out(
     say(f"this campaign is kept in {folder}, and its report in {folder / 'report.html'}")
     if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, say)
-    made.begin()
-    try:
+    with made.in_progress():
         tally = session.run()
-    finally:
-        made.end()
     verdict = decide(plan, tally)
     result = _result(folder, verdict)
     if as_json:
@@ -160,7 +157,7 @@ def _result(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
         written = False
     if not written:  # what is there was written while the campaign went on
         print(f"onethrone: {folder}: the report could not be written; see .report/log there", file=sys.stderr)
-    now = {"valid": verdict.valid, "summary": verdict.sentence, "campaign": str(folder)}
+    now = {"valid": verdict.valid, "summary": verdict.sentence, "campaign": str(folder), "folder": str(folder)}
     return {**result, **now, "report": str(folder / "report.html")}
 
 

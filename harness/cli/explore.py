@@ -297,7 +297,8 @@ def _keep(exploration: Exploration, results: Path) -> dict[str, Any]:
         raise HarnessError(f"{folder.path}: {why}", remedy="Make room, and explore again.") from None
     finally:
         folder.end()
-    return {"summary": verdict.summary, "broken": list(verdict.broken), "run": str(folder.path)}
+    path = str(folder.path)
+    return {"summary": verdict.summary, "broken": list(verdict.broken), "run": path, "folder": path}
 
 
 def _save(exploration: Exploration, results: Path, resumed: Path | None) -> Path:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -124,16 +125,14 @@ def failover(
     made = folders.RunFolder(place, place.parent.parent) if resume else folders.create(results.resolve(), NAME)
     progress = Progress(quiet=quiet)
     progress.say(f"this measurement is kept in {made.path}")
-    made.begin()
     try:
-        found = Measurement(made.path, plan, progress, before).carry_out()
+        with made.in_progress(has_verdict=False):
+            found = Measurement(made.path, plan, progress, before).carry_out()
     except BaseException:  # whatever ended it, it can go on
         progress.say(f"go on with: onethrone failover --resume {made.path}")
         raise
-    finally:
-        made.end()
     if as_json:
-        click.echo((made.path / figures.FILE).read_text(encoding="utf-8"), nl=False)
+        click.echo(json.dumps(json.loads((made.path / figures.FILE).read_bytes()) | {"folder": str(made.path)}))
     else:
         click.echo(f"{words.table(found)}\n\n{made.path / PAGE}")
     return exits.of(found.valid)

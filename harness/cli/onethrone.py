@@ -19,6 +19,7 @@ import click
 from harness import HarnessError, UsageError, unexpected
 from harness.results import exits
 from harness.results.exits import HARNESS_FAILED, VALID, WRONG_INPUT
+from harness.results.folder import left_by
 from harness.watch.terminal import EscapingStream, OutputLost
 
 if TYPE_CHECKING:
@@ -204,13 +205,16 @@ def _failed(error: BaseException, as_json: bool) -> int:
     if isinstance(error, OSError) and error.errno == errno.ENAMETOOLONG:  # of an option, a plan or a host
         error = UsageError("the name is too long for a file", where=str(error.filename))
     code, text = _explained(error)
+    folder = left_by(error)
     with contextlib.suppress(OutputLost):  # the exit code is then all that is left to say it
         if isinstance(error, click.ClickException):
             error.show()
         elif text:
             print(f"onethrone: {text}", file=sys.stderr, flush=True)
-        if as_json and isinstance(error, UsageError | HarnessError | click.ClickException):
-            print(json.dumps({"error": text}), flush=True)
+        if folder and text:
+            print(f"onethrone: its files so far are in {folder}", file=sys.stderr, flush=True)
+        if as_json and text and (folder or isinstance(error, UsageError | HarnessError | click.ClickException)):
+            print(json.dumps({"error": text} | ({"folder": str(folder)} if folder else {})), flush=True)
     if isinstance(error, OutputLost):
         os.dup2(os.open(os.devnull, os.O_WRONLY), error.stream.fileno())  # or Python complains again at its exit
     return code

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import click
@@ -91,10 +92,11 @@ def preflight(
     for line in said:
         progress.say(line)
     made = folders.create(results.resolve(), NAME)
-    made.begin()
-    try:
+    with made.in_progress(has_verdict=False):
         found, outcome = flights.fly(prepared, made.path, progress)
-    finally:
-        made.end()
-    click.echo(msgspec.json.encode(found).decode() if as_json else f"{flights.table(found)}\n\n{outcome.folder.report}")
+    folders.RunFolder(outcome.folder.path, made.results).link_as_latest()
+    if as_json:
+        click.echo(json.dumps(msgspec.to_builtins(found) | {"folder": str(made.path)}))
+    else:
+        click.echo(f"{flights.table(found)}\n\n{outcome.folder.report}")
     return exits.of(found.valid, failed=bool(outcome.failure))

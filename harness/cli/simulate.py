@@ -228,6 +228,7 @@ def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
             "broken": run.broken,
             "failures": run.failures,
             "run": str(folder),
+            "folder": str(folder),
             "report": report_in(folder),
             "simulated_s": round(run.seconds, 3),
             "wall_s": round(wall_s, 3),
@@ -283,13 +284,11 @@ class _Keeper:
 
     def keep(self, recipe: RunRecipe) -> tuple[SimulatedRun, Path]:
         folder = folders.create(self._results, self._name)
-        folder.begin()
-        try:
-            run = recipe.run(keep=folder.path)
-        except OSError as error:
-            raise HarnessError(f"{folder.path}: the run cannot be kept: {error.strerror or error}") from None
-        finally:
-            folder.end()
+        with folder.in_progress():
+            try:
+                run = recipe.run(keep=folder.path)
+            except OSError as error:
+                raise HarnessError(f"{folder.path}: the run cannot be kept: {error.strerror or error}") from None
         return run, folder.path
 
     def recipe(self, seed: int) -> RunRecipe:

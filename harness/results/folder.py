@@ -2,8 +2,9 @@
 
     plan.toml  schedule.json  history.jsonl  results.json  report.html  controller.log  <host>/...
 
-`results/<name>/latest` and `results/latest` lead to the newest run that was begun, `results/current` to the one that is
-going on.  A link is replaced by renaming a new one over it, so a reader never finds it missing.
+`results/<name>/latest` leads to the newest folder of that name, and `results/current` to the one that is in progress.
+`results/latest` leads to the newest run or campaign, so `check` and `report` always accept it.  A link is replaced by
+renaming a new one over it, so a reader never finds it missing.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import contextlib
 import os
 import re
 import shutil
+from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -63,8 +65,34 @@ class RunFolder:
 
     def begin(self) -> None:
         """Let `current` and both `latest` links lead here."""
-        for link in (self.results / "current", self.results / "latest", self.path.parent / "latest"):
-            _link(link, self.path)
+        _link(self.results / "current", self.path)
+        self.link_as_latest()
+        self.link_by_name()
+
+    @contextlib.contextmanager
+    def in_progress(self, *, has_verdict: bool = True) -> Iterator[None]:
+        """`begin` before the block and `end` after it; an error of the block names this folder.
+
+        A folder that is neither a run nor a campaign (`has_verdict` False) leaves `results/latest` where it is.
+        """
+        if has_verdict:
+            self.begin()
+        else:
+            _link(self.results / "current", self.path)
+            self.link_by_name()
+        try:
+            with named_in_errors(self.path):
+                yield
+        finally:
+            self.end()
+
+    def link_by_name(self) -> None:
+        """Let `results/<name>/latest` lead here."""
+        _link(self.path.parent / "latest", self.path)
+
+    def link_as_latest(self) -> None:
+        """Let `results/latest` lead here."""
+        _link(self.results / "latest", self.path)
 
     def discard(self) -> None:
         """Leave nothing of a run that was refused before it began; other runs stay."""
@@ -78,6 +106,23 @@ class RunFolder:
         current = self.results / "current"
         if current.is_symlink() and current.resolve() == self.path.resolve():
             current.unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def named_in_errors(path: Path) -> Iterator[None]:
+    """Attach a folder that the block fills to any error that ends the block: see `left_by`.  The outermost wins."""
+    try:
+        yield
+    except BaseException as error:
+        vars(error)["left_folder"] = path
+        raise
+
+
+def left_by(error: BaseException) -> Path | None:
+    """The folder that a command had made when this error ended it; None if there is none, or it was removed."""
+    cause = error.__cause__  # click turns Ctrl-C into an error of its own
+    path: Path | None = vars(error).get("left_folder") or (vars(cause).get("left_folder") if cause else None)
+    return path if path is not None and os.path.isdir(path) else None
 
 
 def check_place(results: Path) -> None:

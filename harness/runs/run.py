@@ -107,6 +107,7 @@ class RunOutcome:
             "summary": self.verdict.summary,
             "failure": self.failure,
             "run": str(self.folder.path),
+            "folder": str(self.folder.path),
             "report": report_in(self.folder.path),
             "violations": len(self.verdict.violations),
             "counts": self.verdict.counts,
@@ -136,7 +137,7 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
         except OSError as error:
             folder.discard()
             raise _unusable(folder, error) from None
-        with log:
+        with log, folders.named_in_errors(folder.path):
             try:
                 from_now_on()
                 own = msgspec.structs.replace(plan.nemesis, schedule=plan.nemesis.schedule and folder.schedule.name)
