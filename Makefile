@@ -11,6 +11,8 @@
 #   make vms     virtual machines as hosts, with every kind of fault: 40 minutes without KVM
 #   make attach  faults on ZooKeeper ensembles that systemd and podman run, and everything as it was after them: 12 minutes
 #   make search  guided search against random seeds, for docs/search-trials.md: four hours of a core; goes on where it was
+#   make journeys  every journey, with those that need hosts for minutes: about half an hour
+#   make recordings  record again the runs that journeys start from: 10 minutes
 #   make bench   what is judged by time, as ratios
 #   make audit   known vulnerabilities of what requirements.lock installs; needs the internet
 
@@ -18,13 +20,13 @@ SHELL := /bin/bash
 # The distribution's Python, if it is new enough.  It is an optimised build; one that pyenv made took about 8 % longer.
 PYTHON ?= $(shell /usr/bin/python3 -c 'import sys; print(sys.executable if sys.version_info >= (3, 11) else "python3")' 2>/dev/null || echo python3)
 SEED ?= 7
-# Tests wait for hosts more than they compute.  With four processes on two cores they take 21 minutes instead of 33, but
-# some that hold servers to a time then fail.
+# Processes in each of the two halves of `make test`.  With four runs on hosts at once on two cores, some servers miss
+# their deadlines.
 TESTERS ?= 2
 VENV := .venv
 STAMP := $(VENV)/.installed
 
-.PHONY: run test loaded check vms attach bench audit referee search fuzz night findings failover compiled host-packages test-packages clean
+.PHONY: run test test-lab test-rest journeys recordings loaded check vms attach bench audit referee search fuzz night findings failover compiled host-packages test-packages clean
 
 run: $(STAMP) host-packages
 	$(VENV)/bin/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
@@ -33,7 +35,17 @@ test: $(STAMP) host-packages test-packages
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync check compiled
 	@# Where no image can be made, the tests of containers are skipped, and say why.
 	-$(VENV)/bin/onethrone images build
-	$(VENV)/bin/python -m pytest -m "not attach and not benchmark and not vms" -n $(TESTERS) --dist loadfile --durations=30 $(PYTEST_ARGS)
+	@$(MAKE) --no-print-directory --jobs=2 --keep-going test-lab test-rest
+
+# The tests in tests/lab mostly wait for hosts, and the others mostly compute.  So the two halves run side by side, and
+# the second yields the processor to the first, which holds servers to a time.
+PYTEST = $(VENV)/bin/python -m pytest -m "not attach and not benchmark and not long_journey and not vms" -n $(TESTERS) --dist loadfile --durations=20
+
+test-lab:
+	$(PYTEST) tests/lab $(PYTEST_ARGS)
+
+test-rest:
+	nice -n 10 $(PYTEST) --ignore tests/lab $(PYTEST_ARGS)
 
 # Each loop ends with the shell that started it, however that ends.
 loaded: $(STAMP) host-packages test-packages compiled
@@ -50,6 +62,12 @@ vms: $(STAMP) host-packages test-packages
 
 attach: $(STAMP) host-packages test-packages
 	$(VENV)/bin/python -m pytest -m attach tests/lab/test_attach.py tests/lab/test_attach_containers.py $(PYTEST_ARGS)
+
+journeys: $(STAMP) host-packages test-packages
+	$(VENV)/bin/python -m pytest tests/journeys $(PYTEST_ARGS)
+
+recordings: $(STAMP) host-packages test-packages
+	$(VENV)/bin/python -m tests.journeys.record
 
 bench: $(STAMP) host-packages test-packages compiled
 	$(VENV)/bin/python -m pytest -m benchmark -s tests/benchmarks $(PYTEST_ARGS)

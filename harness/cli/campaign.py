@@ -123,7 +123,16 @@ def _carry_out(
     with made.in_progress():
         tally = session.run()
     verdict = decide(plan, tally)
-    result = _result(folder, verdict)
+    return _print(verdict, _result(folder, verdict), as_json)
+
+
+def check_campaign(folder: Path, as_json: bool) -> int:
+    """Print the verdict that a campaign's journal gives so far, and return its exit code.  Raises UsageError."""
+    verdict = decide(plans.load(folder / PLAN), add_up(folder))
+    return _print(verdict, _essentials(folder, verdict), as_json)
+
+
+def _print(verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> int:
     if as_json:
         click.echo(json.dumps(result))
     else:
@@ -157,8 +166,12 @@ def _result(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
         written = False
     if not written:  # what is there was written while the campaign went on
         print(f"onethrone: {folder}: the report could not be written; see .report/log there", file=sys.stderr)
-    now = {"valid": verdict.valid, "summary": verdict.sentence, "campaign": str(folder), "folder": str(folder)}
-    return {**result, **now, "report": str(folder / "report.html")}
+    return result | _essentials(folder, verdict)
+
+
+def _essentials(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
+    paths = {"campaign": str(folder), "folder": str(folder), "report": str(folder / "report.html")}
+    return {"valid": verdict.valid, "summary": verdict.sentence, **paths}
 
 
 def _init(path: Path, as_json: bool) -> int:

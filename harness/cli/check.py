@@ -19,6 +19,7 @@ from checker.verdict import Verdict, check
 from harness.cli.options import RunPath
 from harness.results import exits, verdict_file
 from harness.results.extras import optional
+from harness.results.folder import is_campaign, meant
 
 WORDS: dict[Valid, str] = {True: "valid", False: "INVALID", "unknown": "unknown"}
 
@@ -32,7 +33,13 @@ def command(path: Path, as_json: bool) -> None:
     """Judge a history again.  PATH is a run's folder or a history.jsonl.
 
     Exits with 0 if every promise held, 1 if one was broken, and 2 if the history does not show enough to tell.
+
+    Given a campaign's folder, it prints the campaign's verdict, from the verdicts that its runs got at the time.
     """
+    if is_campaign(path):
+        from harness.cli.campaign import check_campaign
+
+        sys.exit(check_campaign(meant(path), as_json))
     try:
         verdict = check(path)
     except HistoryError as error:

@@ -43,8 +43,8 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
       onethrone report results/latest
       onethrone report results/latest --to md     what broke, for an issue
 
-    PATH is a run's folder or a bare history.jsonl.  The history is judged again.  The exit code says only whether the
-    report was written.
+    PATH is a run's folder, a bare history.jsonl, or a campaign's folder.  A run's history is judged again.  The exit
+    code says only whether the report was written.
     """
     from checker.verdict import check
 
@@ -53,6 +53,9 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
     try:
         if form == "md":
             _markdown(path, out, as_json)
+            return
+        if folders.is_campaign(path):
+            _of_campaign(path, out, group, as_json)
             return
         verdict = check(locate(path))
         if group is not None and group not in verdict.groups:
@@ -72,14 +75,28 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
     click.echo(json.dumps({"report": str(written), "valid": verdict.valid}) if as_json else str(written))
 
 
+def _of_campaign(folder: Path, out: Path | None, group: str | None, as_json: bool) -> None:
+    """Write a campaign's report again, in its folder.  Raises UsageError, OSError."""
+    from harness.campaign.report import write
+
+    if out is not None or group is not None:
+        raise UsageError(
+            "a campaign's report has no groups, and stays beside the runs that it links to",
+            where=str(folder),
+            remedy="Leave out --out and --group.",
+        )
+    write(folder.resolve())
+    valid = json.loads(files.read(folder / "summary.json"))["valid"]
+    click.echo(json.dumps({"report": str(report_path(folder)), "valid": valid}) if as_json else report_path(folder))
+
+
 def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
     """Print the Markdown, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
     from checker.verdict import check
-    from harness.campaign import journal
     from harness.campaign.markdown import of_night
     from harness.report.markdown import of_run
 
-    text = of_night(path) if (path / journal.FILE).is_file() else of_run(path, check(path))
+    text = of_night(path) if folders.is_campaign(path) else of_run(path, check(path))
     if out is not None:
         files.put(out, text.encode())
     if as_json:

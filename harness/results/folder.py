@@ -167,6 +167,11 @@ def create(results: Path, name: str) -> RunFolder:
     raise UsageError(f"{results / name}: {_MAX_RUNS_PER_SECOND} runs began in this very second")
 
 
+def is_campaign(path: Path) -> bool:
+    """Whether this is the folder of a campaign."""
+    return os.path.isfile(path / "campaign.jsonl")
+
+
 def meant(path: Path) -> Path:
     """What the path leads to now: a link such as `latest` leads elsewhere as soon as the next run begins.
 
