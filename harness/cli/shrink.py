@@ -123,10 +123,12 @@ def shrink_command(
     folder = made.path if made else out
     assert folder is not None
     interrupt = _Interrupt()
+    naming = folders.named_in_errors(folder) if made else contextlib.nullcontext()  # --out may hold other files
     try:
         if plan is not None:
-            return _on_hosts(plan, run, folder, promise, tries, failures, budget, runs_max, say, as_json)
-        with signals.handled(signals.ENDING, interrupt):
+            with naming:
+                return _on_hosts(plan, run, folder, promise, tries, failures, budget, runs_max, say, as_json)
+        with signals.handled(signals.ENDING, interrupt), naming:
             shrunk = shrink(
                 run,
                 folder,
@@ -140,9 +142,16 @@ def shrink_command(
             explained = _explained(shrunk, jobs or len(os.sched_getaffinity(0))) if explain else None
     except NotReproduced as error:
         print(f"onethrone: {error}", file=sys.stderr)
+        kept = {"folder": str(folder)} if _has_files(folder) else {}
+        if kept:
+            print(f"onethrone: its files so far are in {folder}", file=sys.stderr)
+        if as_json:
+            click.echo(json.dumps({"error": str(error), **kept}))
         return exits.UNKNOWN
     finally:
-        if made and not (made.path.is_dir() and any(made.path.iterdir())):
+        if made and _has_files(made.path):
+            made.link_by_name()
+        elif made:
             made.discard()
     if as_json:
         told = {**shrunk._asdict(), "folder": str(shrunk.folder), "test": str(shrunk.test)}
@@ -160,6 +169,10 @@ def shrink_command(
         click.echo(f"test:  {shrunk.test}")
         click.echo(f"again: onethrone simulate --schedule {shrunk.folder}")
     return exits.HARNESS_FAILED if shrunk.interrupted else exits.VALID
+
+
+def _has_files(folder: Path) -> bool:
+    return folder.is_dir() and any(folder.iterdir())
 
 
 def _explained(shrunk: Shrunk, jobs: int) -> Explained | None:

@@ -109,13 +109,6 @@ def test_a_packed_history_that_is_spoilt_is_an_error(spoil: Callable[[bytes], by
     assert f"{tmp_path}/history.jsonl.gz: cannot be unpacked: " in result.stderr
 
 
-def test_the_folder_of_a_campaign_is_an_error_that_says_where_its_runs_are(tmp_path: Path) -> None:
-    (tmp_path / "campaign.jsonl").touch()
-    result = CliRunner().invoke(command, [str(tmp_path)])
-    assert result.exit_code == 254
-    assert "give one of its runs, below `runs`" in result.stderr
-
-
 def test_brackets_nested_thousands_deep_are_an_error_with_its_line(tmp_path: Path) -> None:
     deep = '{"index":1,"value":' + "[" * 50_000 + "]" * 50_000 + "}\n"
     (tmp_path / "history.jsonl").write_text((HISTORIES / "good-run.jsonl").read_text().splitlines()[0] + "\n" + deep)

@@ -210,7 +210,9 @@ def test_an_install_command_that_fails_is_reported_in_one_sentence(
     assert (
         onethrone(failed, "--versions", "1,2", "--install", command, "--results", failed / "results", "--quiet") == 254
     )
-    [line] = capsys.readouterr().err.splitlines()
+    line, where = capsys.readouterr().err.splitlines()
+    assert where == f"onethrone: its files so far are in {(failed / 'results/bisect/latest').resolve()}"
+    assert not (failed / "results/latest").is_symlink(), "a bisection is not a run"
     assert says in line
 
 
