@@ -27,7 +27,7 @@ VIOLATIONS_SHOWN = 10
 
 
 @click.command("check")
-@click.argument("path", type=RunPath())
+@click.argument("path", type=RunPath(or_campaign=True))
 @click.option("--json", "as_json", is_flag=True, help="Print the whole verdict as one JSON object.")
 def command(path: Path, as_json: bool) -> None:
     """Judge a history again.  PATH is a run's folder or a history.jsonl.

@@ -12,6 +12,7 @@ import click
 from harness import UsageError
 from harness.hosts.ssh import SSH_TRANSPORTS
 from harness.results import files
+from harness.results.folder import is_campaign
 
 LONGEST_S = 1e9
 """The longest time that a history can hold, about: 30 years."""
@@ -53,13 +54,23 @@ class Seconds(click.FloatRange):
 
 
 class RunPath(click.Path):
-    """The path of a run, or a schedule of one.  A packed run is unpacked beside its file, and the folder is taken."""
+    """The path of a run, or a schedule of one.  A packed run is unpacked beside its file, and the folder is taken.
 
-    def __init__(self) -> None:
+    A campaign's folder is refused, unless the command takes those too (`or_campaign`).
+    """
+
+    def __init__(self, *, or_campaign: bool = False) -> None:
         super().__init__(path_type=Path)
+        self._or_campaign = or_campaign
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         path = Path(os.fsdecode(super().convert(value, param, ctx)))
+        if not (self._or_campaign or (ctx and ctx.resilient_parsing)) and is_campaign(path):
+            raise UsageError(
+                "this is the folder of a campaign; give one of its runs",
+                where=str(path),
+                remedy=f"Its report, {path / 'report.html'}, has the commands for each failure.",
+            )
         if path.suffix != files.PACKED or not path.is_file() or (ctx and ctx.resilient_parsing):
             return path
         from harness.results import packed

@@ -17,7 +17,7 @@ from harness.results.rerun import report_path, rerun_command
 
 
 @click.command()
-@click.argument("path", type=RunPath())
+@click.argument("path", type=RunPath(or_campaign=True))
 @click.option(
     "--to",
     "form",

@@ -141,13 +141,7 @@ def shrink_command(
             )
             explained = _explained(shrunk, jobs or len(os.sched_getaffinity(0))) if explain else None
     except NotReproduced as error:
-        print(f"onethrone: {error}", file=sys.stderr)
-        kept = {"folder": str(folder)} if _has_files(folder) else {}
-        if kept:
-            print(f"onethrone: its files so far are in {folder}", file=sys.stderr)
-        if as_json:
-            click.echo(json.dumps({"error": str(error), **kept}))
-        return exits.UNKNOWN
+        return _not_reproduced(error, folder, as_json)
     finally:
         if made and _has_files(made.path):
             made.link_by_name()
@@ -169,6 +163,17 @@ def shrink_command(
         click.echo(f"test:  {shrunk.test}")
         click.echo(f"again: onethrone simulate --schedule {shrunk.folder}")
     return exits.HARNESS_FAILED if shrunk.interrupted else exits.VALID
+
+
+def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
+    """Report that the run did not fail again, and where the runs on hosts are that tried it."""
+    print(f"onethrone: {error}", file=sys.stderr)
+    kept = {"folder": str(folder)} if _has_files(folder) else {}
+    if kept:
+        print(f"onethrone: its files so far are in {folder}", file=sys.stderr)
+    if as_json:
+        click.echo(json.dumps({"error": str(error), **kept}))
+    return exits.UNKNOWN
 
 
 def _has_files(folder: Path) -> bool:
