@@ -6,11 +6,12 @@ from pathlib import Path
 
 import click
 
+from harness.cli.options import RunPath
 from harness.results import packed
 
 
 @click.command()
-@click.argument("run", type=click.Path(path_type=Path))
+@click.argument("run", type=RunPath())
 @click.option(
     "--out",
     type=click.Path(path_type=Path, dir_okay=False),

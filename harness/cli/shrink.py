@@ -34,6 +34,7 @@ from harness.runs import signals
 from nemesis import schedule as schedules
 
 if TYPE_CHECKING:
+    from harness.results.folder import RunFolder
     from harness.shrink import Shrunk
 
 NAME = "shrunk"
@@ -143,10 +144,8 @@ def shrink_command(
     except NotReproduced as error:
         return _not_reproduced(error, folder, as_json)
     finally:
-        if made and _has_files(made.path):
-            made.link_by_name()
-        elif made:
-            made.discard()
+        if made:
+            _link_or_discard(made)
     if as_json:
         told = {**shrunk._asdict(), "folder": str(shrunk.folder), "test": str(shrunk.test)}
         told["schedule"] = str(shrunk.folder / "schedule.json")
@@ -174,6 +173,13 @@ def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
     if as_json:
         click.echo(json.dumps({"error": str(error), **kept}))
     return exits.UNKNOWN
+
+
+def _link_or_discard(made: RunFolder) -> None:
+    if _has_files(made.path):
+        made.link_by_name()
+    else:
+        made.discard()
 
 
 def _has_files(folder: Path) -> bool:
