@@ -72,7 +72,7 @@ def _size(size: int) -> str:
 @click.option("--bug", default="", metavar="NAME", show_default=False, help="Plant this bug in every server.")
 @click.option("--until", metavar="10m", type=Duration(), help="Stop after this long. Default: no limit.")
 @click.option(
-    "--memory", "memory_max", metavar="4G", type=Size(), default="4G", help="Stop when all processes hold this much."
+    "--memory", "memory_max", metavar="4G", type=Size(), default="4G", help="Stop before all processes hold this much."
 )
 @click.option("--jobs", type=click.IntRange(1, 256), default=1, help="Number of processes.")
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster, not in --jobs.")
@@ -119,7 +119,7 @@ def explore(
         check_bug(bug, "")
     if scheduler and _is_given(ctx, "jobs"):
         raise UsageError("--jobs: with --scheduler, each worker of the cluster is one job", remedy="Leave out --jobs.")
-    place = _place(jobs, scheduler)
+    place = _place(jobs, scheduler, quiet)
     try:
         if resume is not None:
             exploration = _load(resume, place, reorderings)
@@ -144,9 +144,9 @@ def explore(
     return exits.of(result["valid"])
 
 
-def _place(jobs: int, scheduler: str | None) -> Place:
+def _place(jobs: int, scheduler: str | None, quiet: bool) -> Place:
     if scheduler:
-        dask_workers(scheduler)
+        dask_workers(scheduler, quiet)
         return functools.partial(workers.on_cluster, scheduler=scheduler)
     return functools.partial(workers.in_processes, count=jobs) if jobs > 1 else workers.in_this_process
 
@@ -222,9 +222,9 @@ class _ExplorationWatch:
         now = time.monotonic()
         if self.until_s is not None and now - self.began > self.until_s:
             self.stopped = self.stopped or f"the time is up after {self.until_s:g} s"
-        elif self.exploration.memory > self.memory_max:
+        elif self.exploration.memory_needed > self.memory_max:
             self.out_of_memory = True
-            self.stopped = self.stopped or f"it takes more than --memory {_size(self.memory_max)}"
+            self.stopped = self.stopped or f"it takes more than --memory {_size(self.memory_max)} to go on"
         if not self.quiet and now - self.said_at >= LINE_EVERY_S:
             self.said_at = now
             for line in self._progress():

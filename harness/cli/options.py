@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,8 @@ from harness.results.folder import is_campaign
 
 LONGEST_S = 1e9
 """The longest time that a history can hold, about: 30 years."""
+NOTICE_AFTER_S = 2.0
+"""Seconds without an answer from a Dask scheduler before the user is told what we wait for."""
 
 SSH = click.option(
     "--ssh",
@@ -82,14 +85,21 @@ class RunPath(click.Path):
         return folder
 
 
-def dask_workers(scheduler: str) -> int:
+def dask_workers(scheduler: str, quiet: bool) -> int:
     """How many tasks the cluster of `--scheduler` runs at once.  Raises UsageError."""
-    from harness.simulator.sweep import ClusterGone, workers_of
+    from harness.simulator.sweep import CONNECT_S, ClusterGone, workers_of
 
+    waiting = f"onethrone: waiting up to {CONNECT_S} s for the scheduler at {scheduler}"
+    notice = threading.Timer(NOTICE_AFTER_S, click.echo, [waiting], {"err": True})
+    if not quiet:
+        notice.start()
     try:
         return workers_of(scheduler)
     except ImportError:
-        raise UsageError("--scheduler needs Dask", remedy="Install it: pip install 'onethrone[dask]'") from None
+        remedy = "Install it beside Onethrone: `pipx inject onethrone distributed`, or `pip install distributed`."
+        raise UsageError("--scheduler needs Dask", remedy=remedy) from None
     except ClusterGone as error:
         remedy = "Start `dask scheduler` and at least one `dask worker tcp://HOST:PORT`, and give that address."
         raise UsageError(f"--scheduler {scheduler}: {error}", remedy=remedy) from None
+    finally:
+        notice.cancel()

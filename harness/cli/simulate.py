@@ -45,7 +45,7 @@ KEPT_MAX = 10
     "--seed", type=click.IntRange(0, SEED_MAX), help="Run this seed, and keep its folder whatever the verdict."
 )
 @click.option("--seeds", metavar="A:B", help="Run seeds A to B-1, and keep those that fail. Omit B for no limit.")
-@click.option("--until", metavar="10m", type=Duration(), help="Start no new seeds after this long. Default: no limit.")
+@click.option("--until", metavar="10m", type=Duration(), help="Start no new runs after this long. Default: no limit.")
 @click.option("--servers", type=click.IntRange(3, 99), help="Number of servers. Default: 5, or the schedule's.")
 @click.option(
     "--observers", type=click.IntRange(0, 50), help="Make the last N servers observers. Default: the seed decides."
@@ -341,12 +341,10 @@ def _many(
         raise UsageError(f"--seeds {seeds} has no end", remedy="Give --seeds A:B, or how long with --until.")
     keeper.check_place()
     if scheduler:
-        workers = dask_workers(scheduler)
+        workers = dask_workers(scheduler, progress.quiet)
     sweep = Sweep(keeper.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
     if keeper.spec.guided:
-        progress.say(
-            f"each seed is a guided search of {counted(RUNS, 'run')}, and counts when it ends: in about a minute"
-        )
+        progress.say(f"each seed is a guided search of up to {counted(RUNS, 'run')}")
     progress.begin(len(numbers) if isinstance(numbers, range) else None, until_s)
     try:
         tally = sweep.run()

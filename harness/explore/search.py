@@ -88,7 +88,7 @@ class Exploration:
         """One for each number of reorderings that was explored."""
         self.found: list[int] | None = None
         """The choices that lead to a broken promise."""
-        self._held = Holding(0, 0, 0, 0, 0, 0.0)
+        self._held = Holding(0, 0, 0, 0, 0, 0, 0.0)
         self._shards = place(ensembles)
 
     def close(self) -> None:
@@ -110,6 +110,11 @@ class Exploration:
     def memory(self) -> int:
         """The bytes that this process and those of the shards hold."""
         return memory() + (0 if self._shards.here else self._held.memory)
+
+    @property
+    def memory_needed(self) -> int:
+        """The bytes that all of them may hold before `go_on` is asked again."""
+        return self.memory + self._held.headroom
 
     @property
     def every_order(self) -> bool:

@@ -33,6 +33,8 @@ from node.agent.agent import code_version
 
 ASKED_MAX = 20_000
 """Maximum number of waits that a shard asks about at once.  All at once took a third of all memory."""
+ROUND_BYTES = 32 << 20
+"""Bytes that a shard may need for the states of one round, and for the pieces of its queues that it reads or writes."""
 SAMPLE = 200
 """Number of states that `sample` follows."""
 
@@ -67,14 +69,16 @@ class Looked(NamedTuple):
 
 
 class Holding(NamedTuple):
-    """How much a shard holds: states, those in each of its queues, and bytes of its process.  `seconds` is the
-    processor time that this process took since the last one."""
+    """How much a shard holds: states, those in each of its queues, and bytes of its process.  `headroom` is how
+    many more bytes it may take until the search can next be stopped and saved.  `seconds` is the processor time that
+    this process took since the last one."""
 
     states: int
     now: int
     next: int
     later: int
     memory: int
+    headroom: int
     seconds: float
 
 
@@ -200,7 +204,12 @@ class Shard:
     def holding(self, _: None) -> Holding:
         before_s, self._clock_s = self._clock_s, time.process_time()
         queues = len(self.now), len(self.next), len(self.later)
-        return Holding(len(self.parents), *queues, memory(), self._clock_s - before_s)
+        return Holding(len(self.parents), *queues, memory(), self._headroom(), self._clock_s - before_s)
+
+    def _headroom(self) -> int:
+        """A full table is copied to one of twice its size, and working out the waits fills one as large as `usual`."""
+        tables = (*(getattr(self, name) for name in _TABLES), *self.ensembles.steps.tables)
+        return ROUND_BYTES + 2 * max(map(sys.getsizeof, tables)) + sys.getsizeof(self.usual)
 
     def parent_of(self, fingerprint: int) -> int:
         return self.parents[fingerprint]

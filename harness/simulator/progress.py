@@ -17,7 +17,7 @@ class SeedsProgress:
     """A bar on a terminal; elsewhere a line now and then.  Both on standard error."""
 
     def __init__(self, quiet: bool) -> None:
-        self._quiet = quiet
+        self.quiet = quiet
         self._bar: Any = None
         self._task: Any = None
         self._total: int | None = None
@@ -25,12 +25,12 @@ class SeedsProgress:
         self._said_at = time.monotonic()
 
     def say(self, text: str) -> None:
-        if not self._quiet:
+        if not self.quiet:
             print(text, file=sys.stderr, flush=True)
 
     def begin(self, total: int | None, until_s: float) -> None:
         self._total, self._until_s = total, until_s
-        if self._quiet or not sys.stderr.isatty():
+        if self.quiet or not sys.stderr.isatty():
             return
         from rich.console import Console
         from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
@@ -50,7 +50,10 @@ class SeedsProgress:
     def told(self, tally: SweepTally) -> None:
         failures = tally.runs - tally.counts[True]
         per_s = tally.runs / tally.wall_s if tally.wall_s else 0
-        figures = f"{per_s:.1f} seeds/s, {length(tally.seconds)} simulated, {failures} failing"
+        runs = tally.simulations + sum(so_far.runs for so_far in tally.searching)
+        seconds = tally.seconds + sum(so_far.seconds for so_far in tally.searching)
+        pace = counted(runs, "run") if runs > tally.runs else f"{per_s:.1f} seeds/s"
+        figures = f"{pace}, {length(seconds)} simulated, {failures} failing"
         if self._bar is not None:
             self._bar.update(self._task, completed=tally.runs, figures=figures)
         elif time.monotonic() - self._said_at >= LINE_EVERY_S:

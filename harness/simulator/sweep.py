@@ -13,6 +13,8 @@ run is a function of its seed, so a failing one is simply run again here to keep
 5.  The canary.  A planted bug is run over some of the seeds (`CANARY`).  If it is not found, the harness is blind, and
     the verdict is unknown, whatever else was seen.
 6.  In a guided sweep each seed is a search of many runs (`harness.simulator.guided`), and ends as the worst of them.
+    A worker sends the search back every `SLICE_S`, and it is handed out again.  So its runs count as they are made, and
+    a search that the time limit or Ctrl-C cuts short ends as the worst of its runs so far.
 
 Example: `Sweep(SweepSpec(), range(1000), jobs=2).run()` is a thousand chaotic minutes, judged.
 """
@@ -22,6 +24,7 @@ from __future__ import annotations
 import itertools
 import math
 import multiprocessing
+import pickle
 import signal
 import time
 import traceback
@@ -46,6 +49,8 @@ BATCH = 8
 """Seeds of a batch: enough work that handing it out costs little (one seed takes 0.03 s, compiled)."""
 BATCHES_WAITING = 2
 """Beside the one that a worker is at, so that it never waits for us."""
+SLICE_S = 2.0
+"""Seconds that a worker spends on a guided search before it sends it back."""
 TRIES = 3
 """Maximum number of times that a seed, run alone, may kill its worker before it is abandoned."""
 LISTED_MAX = 100
@@ -70,9 +75,12 @@ class SweepSpec(NamedTuple):
     settings: SimulatorSettings = SimulatorSettings()
     guided: bool = False
 
+    def recipe(self, seed: int) -> RunRecipe:
+        return RunRecipe(seed, self.servers, self.schedule, self.bug, self.settings)
+
     def runs(self, seed: int) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
         """The one run of a seed, or those of its guided search."""
-        recipe = RunRecipe(seed, self.servers, self.schedule, self.bug, self.settings)
+        recipe = self.recipe(seed)
         yield from guided.runs(recipe) if self.guided else [(recipe, recipe.run())]
 
 
@@ -94,6 +102,13 @@ class SeedEnded(NamedTuple):
     """Of the run that decided a guided search which is not valid."""
 
 
+class PausedSearch(NamedTuple):
+    """A guided search between two slices: how it would end now, and its pickled state, which only workers read."""
+
+    so_far: SeedEnded
+    state: bytes
+
+
 class Batch(NamedTuple):
     """Seeds to be run, and how often a worker has died of them so far."""
 
@@ -101,26 +116,33 @@ class Batch(NamedTuple):
     seeds: tuple[int, ...]
     canary: bool = False
     deaths: int = 0
+    paused: PausedSearch | None = None
+    """Of the one seed of a guided batch, if its search has begun."""
 
 
 class Done(NamedTuple):
     ended: tuple[SeedEnded, ...]
     reached: dict[str, int]
     took_s: float
+    paused: PausedSearch | None = None
 
 
 def run_batch(batch: Batch) -> Done:
     """Runs the seeds, one after the other: this is what travels to a worker."""
     began = time.process_time()
     reached: Counter[str] = Counter()
-    ended = []
+    ended, paused = [], None
     for seed in batch.seeds:
         try:
-            ended.append(_run_seed(batch.spec, seed, reached))
+            outcome = _run_seed(batch, seed, reached)
+            if isinstance(outcome, PausedSearch):
+                paused = outcome
+            else:
+                ended.append(outcome)
         except Exception:  # noqa: BLE001 - a defect of the simulator must name its seed, and lose no other
             text = traceback.format_exc()
             ended.append(SeedEnded(seed, "unknown", (), "the simulator failed: " + text, 0.0, 0, (text,)))
-    return Done(tuple(ended), dict(reached), time.process_time() - began)
+    return Done(tuple(ended), dict(reached), time.process_time() - began, paused)
 
 
 def counts_as(run: SimulatedRun) -> tuple[Valid, str]:
@@ -132,20 +154,28 @@ def counts_as(run: SimulatedRun) -> tuple[Valid, str]:
     return True, ""
 
 
-def _run_seed(spec: SweepSpec, seed: int, reached: Counter[str]) -> SeedEnded:
+def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedEnded | PausedSearch:
     """The seed ends with its first invalid run; otherwise as its first unknown one, if there is one."""
-    worst = SeedEnded(seed, True, (), "", 0.0, 0, ())
-    runs, seconds, messages = 0, 0.0, 0
-    for recipe, run in spec.runs(seed):  # there is at least one
+    spec, until = batch.spec, time.monotonic() + SLICE_S
+    worst = SeedEnded(seed, True, (), "", 0.0, 0, (), runs=0)
+    if batch.paused is not None:
+        worst, runs = batch.paused.so_far, pickle.loads(batch.paused.state)
+    else:
+        runs = guided.Search(spec.recipe(seed)) if spec.guided else spec.runs(seed)
+    for recipe, run in runs:
         reached.update(run.reached)
-        runs, seconds, messages = runs + 1, seconds + run.seconds, messages + run.messages
+        worst = worst._replace(
+            runs=worst.runs + 1, seconds=worst.seconds + run.seconds, messages=worst.messages + run.messages
+        )
         valid, why = counts_as(run)
         if combine((worst.valid, valid)) != worst.valid:
-            found = recipe if spec.guided else None
-            worst = SeedEnded(seed, valid, tuple(run.broken), why, 0.0, 0, tuple(run.failures[:3]), recipe=found)
+            worst = worst._replace(valid=valid, broken=tuple(run.broken), summary=why, failures=tuple(run.failures[:3]))
+            worst = worst._replace(recipe=recipe if spec.guided else None)
         if valid is False:
             break
-    return worst._replace(runs=runs, seconds=seconds, messages=messages)
+        if spec.guided and time.monotonic() >= until:
+            return PausedSearch(worst, pickle.dumps(runs))
+    return worst
 
 
 @dataclass
@@ -160,6 +190,8 @@ class SweepTally:
     reached: Counter[str] = field(default_factory=Counter)
     simulations: int = 0
     """Runs of all seeds; a guided search has many."""
+    searching: list[SeedEnded] = field(default_factory=list)
+    """How the guided searches that are under way would end now.  No other field counts them yet."""
     seconds: float = 0.0
     messages: int = 0
     core_s: float = 0.0
@@ -226,6 +258,7 @@ class Sweep:
         self._scheduler = scheduler
         self._watch = watch
         self._again: deque[Batch] = deque()
+        self._paused: deque[Batch] = deque()
         self._under_way: dict[Future[Done], Batch] = {}
         self._fresh = self._batches()
 
@@ -251,16 +284,19 @@ class Sweep:
                         pool.check()
                         heard = time.monotonic()
                     tally.wall_s = time.monotonic() - began
+                    tally.searching = [so_far for batch, so_far in self._unfinished() if not batch.canary]
                     self._watch(tally)
         except KeyboardInterrupt:
-            lost = ", and searches that were under way do not count" if self._spec.guided else ""
-            tally.troubles.append(f"it was interrupted{lost}")
+            tally.troubles.append("it was interrupted")
             pool.abandon()
         except ClusterGone as error:
             tally.troubles.append(f"the cluster is gone: {error}")
         finally:
             pool.close()
             tally.wall_s = time.monotonic() - began
+        for batch, so_far in self._unfinished():
+            tally.add(batch, Done((so_far,), {}, 0.0))
+        tally.searching = []
         if tally.runs and not self._spec.bug and not tally.canary_found:
             runs = counted(tally.canary_runs, "run")
             tally.troubles.append(
@@ -282,6 +318,11 @@ class Sweep:
                 yield Batch(canary, seeds[:1], canary=True)
             yield Batch(self._spec, seeds)
 
+    def _unfinished(self) -> list[tuple[Batch, SeedEnded]]:
+        """The guided searches that have begun, and how each would end now."""
+        batches = (*self._paused, *self._again, *self._under_way.values())
+        return [(batch, batch.paused.so_far) for batch in batches if batch.paused is not None]
+
     def _hand_out(self, executor: Executor, time_is_up: bool) -> bool:
         """Keep the workers busy; False when there is nothing left to hand out."""
         waiting = 0 if self._spec.guided else BATCHES_WAITING  # a search takes seconds, and would outlast `until_s`
@@ -291,6 +332,8 @@ class Sweep:
                 return True
             if self._again:
                 batch = self._again.popleft()
+            elif self._paused and not time_is_up:
+                batch = self._paused.popleft()
             else:
                 fresh = None if time_is_up else next(self._fresh, None)
                 if fresh is None:
@@ -321,6 +364,8 @@ class Sweep:
             self._died(batch)  # Dask tried the batch on several workers, and each died
             return False
         self.tally.add(batch, done)
+        if done.paused is not None:
+            self._paused.append(batch._replace(deaths=0, paused=done.paused))
         return False
 
     def _died(self, batch: Batch) -> None:

@@ -7,6 +7,8 @@ import errno
 import json
 import random
 import shlex
+import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -274,6 +276,16 @@ def test_an_exploration_out_of_memory_is_unknown_and_says_how_to_continue(
     assert said[0].startswith("Incomplete: it takes more than")
     assert explore(*shlex.split(said[-1].removeprefix("continue: onethrone explore "))) == 0
     assert capsys.readouterr().out.startswith("Complete within these bounds: 2 servers")
+
+
+def test_an_exploration_stays_within_its_memory(tmp_path: Path) -> None:
+    peak_kb = "open('/proc/self/status').read().split('VmHWM:')[1].split()[0]"
+    peak = f"import atexit; atexit.register(lambda: print({peak_kb}))"
+    program = [sys.executable, "-c", f"{peak}; from harness.cli import main; main()"]
+    words = ["explore", "--crashes", "1", "--memory", "100M", "--quiet", "--results", str(tmp_path)]
+    ended = subprocess.run([*program, *words], capture_output=True, text=True, timeout=120, check=False)
+    assert ended.stdout.startswith("Incomplete: it takes more than --memory 100M"), ended.stderr
+    assert int(ended.stdout.split()[-1]) <= 100 << 10
 
 
 def test_an_exploration_is_not_continued_with_fewer_reorderings_than_it_has_begun(

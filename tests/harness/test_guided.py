@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import math
 import random
 import shlex
 from collections import Counter
@@ -14,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from checker.history import Op
-from harness.simulator import marks
+from harness.simulator import marks, sweep
 from harness.simulator.branching import RunRecipe
 from harness.simulator.catalogue import planted
 from harness.simulator.guided import mutation, search
@@ -22,7 +23,7 @@ from harness.simulator.guided.corpus import KEPT, Corpus
 from harness.simulator.guided.mutation import Course, Departure
 from harness.simulator.guided.trace import Instant, Trace
 from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from harness.simulator.sweep import Batch, SweepSpec, run_batch
+from harness.simulator.sweep import Batch, Sweep, SweepSpec, SweepTally, run_batch
 from nemesis import schedule as schedules
 from tests.harness.test_simulator_command import simulate
 
@@ -151,6 +152,38 @@ def test_a_search_is_a_function_of_its_seed() -> None:
     assert once != other
 
 
+@pytest.mark.usefixtures("short_runs_alone")
+def test_a_search_in_slices_is_the_same_as_in_one_piece(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(search, "RUNS", 12)
+    batch = Batch(SweepSpec(3, guided=True), (3,))
+    monkeypatch.setattr(sweep, "SLICE_S", math.inf)
+    whole = run_batch(batch)
+    monkeypatch.setattr(sweep, "SLICE_S", 0)
+    slices = [run_batch(batch)]
+    while slices[-1].paused is not None:
+        slices.append(run_batch(batch._replace(paused=slices[-1].paused)))
+    assert len(slices) > 8
+    assert slices[-1].ended == whole.ended
+    assert sum((Counter(done.reached) for done in slices), Counter()) == whole.reached
+
+
+@pytest.mark.parametrize("interrupted", [False, True])
+def test_a_search_that_is_cut_short_counts_the_runs_that_it_made(interrupted: bool) -> None:
+    seen: list[int] = []
+
+    def stop_after_a_slice(tally: SweepTally) -> None:
+        seen.extend(so_far.runs for so_far in tally.searching)
+        if seen and interrupted:
+            raise KeyboardInterrupt
+        if seen:
+            searching._until_s = 0
+
+    searching = Sweep(SweepSpec(3, guided=True), range(5), jobs=1, watch=stop_after_a_slice)
+    tally = searching.run()
+    assert (tally.runs, tally.simulations) == (1, seen[0])
+    assert tally.valid == ("unknown" if interrupted else True)
+
+
 def test_only_a_rare_bug_without_a_schedule_gets_a_guided_search_by_itself() -> None:
     given = SweepSpec(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
     assert planted(SweepSpec(), "zxid-before-quorum").guided
@@ -176,7 +209,7 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
     real = {True: valid.run(), "unknown": without_faults.run(), False: valid._replace(bug="half-quorum").run()}
     assert all(run.valid == verdict for verdict, run in real.items())
     real["raised"] = dataclasses.replace(real[True], failures=["n1: the core failed: KeyError"])
-    monkeypatch.setattr(search, "runs", lambda base: [(RunRecipe(n, 3), real[v]) for n, v in enumerate(verdicts)])
+    monkeypatch.setattr(search, "Search", lambda base: [(RunRecipe(n, 3), real[v]) for n, v in enumerate(verdicts)])
     [ended] = run_batch(Batch(SweepSpec(3, guided=True), (9,))).ended
     assert (ended.seed, ended.valid, ended.runs) == (9, ends_as, runs)
     assert (ended.recipe and ended.recipe.seed) == decided_by

@@ -11,19 +11,19 @@ from collections import Counter
 import pytest
 
 from checker.promises.base import Valid
+from harness import UsageError
+from harness.cli import options
 from harness.simulator import sweep
 from harness.simulator.simulated_run import SimulatorSettings
 from harness.simulator.sweep import (
     BATCH,
     Batch,
-    ClusterGone,
     Done,
     SeedEnded,
     Sweep,
     SweepSpec,
     SweepTally,
     wilson,
-    workers_of,
 )
 from tests.addresses import network
 from tests.harness.dask_cluster import Cluster
@@ -142,10 +142,14 @@ def test_a_cluster_that_loses_a_worker_loses_no_seed_and_repeats_none_and_one_wi
     assert set(counted.values()) == {1}
 
 
-def test_a_scheduler_that_is_not_there_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_scheduler_that_is_not_there_is_said(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setattr(sweep, "CONNECT_S", 1)
-    with pytest.raises(ClusterGone):
-        workers_of(f"tcp://{network()}.1:9")
+    monkeypatch.setattr(options, "NOTICE_AFTER_S", 0)
+    with pytest.raises(UsageError, match="--scheduler"):
+        options.dask_workers(f"tcp://{network()}.1:9", quiet=False)
+    assert "waiting up to 1 s for the scheduler" in capsys.readouterr().err
 
 
 # ---- verdicts --------------------------------------------------------------------------------------------------------

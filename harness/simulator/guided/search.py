@@ -52,38 +52,58 @@ class Tactics(NamedTuple):
 USUAL = Tactics()
 
 
+class Search:
+    """The search of `base.seed`, with the servers, bug and settings of `base`.  Iterating gives the runs that are left.
+
+    Their faults are of these `kinds`; without any, each world has its own.  Between two runs a search can be pickled,
+    and goes on in another process as it would have here.
+    """
+
+    def __init__(self, base: RunRecipe, tactics: Tactics = USUAL, kinds: tuple[str, ...] = ()) -> None:
+        self._base, self._tactics, self._kinds = base, tactics, kinds
+        self._rng = random.Random(f"guided {base.seed}")
+        self._corpus = Corpus(self._rng, tactics.rarity)
+        self._act_s = drawing.act_s(run_value(base.seed, base.servers, base.bug, base.settings))
+        self._reached: set[str] = set()
+        self._made = 0
+
+    def __iter__(self) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
+        while self._made < RUNS:
+            drawn = self._made < DRAWN_FIRST or self._made % DRAWN_EVERY == 0
+            self._made += 1
+            recipe, run = self._drawn() if drawn else self._short()
+            if drawn or run.valid is False or run.verdict.reasons != [NO_FAULT]:
+                yield recipe, run
+
+    def _drawn(self) -> tuple[RunRecipe, SimulatedRun]:
+        seed = self._rng.randrange(SEED_MAX)
+        recipe = self._base._replace(seed=seed, knobs=draw_knobs(seed, self._kinds))
+        run = recipe.run()
+        self._reached.update(run.reached)
+        return recipe, run
+
+    def _short(self) -> tuple[RunRecipe, SimulatedRun]:
+        recipe, trace = self._mutated(), Trace()
+        run = recipe.run(watch=trace.watch)
+        self._corpus.add(mutation.departures(recipe, run.ops, trace))
+        self._reached.update(run.reached)
+        if run.valid is not True:
+            longer = mutation.with_acts(recipe, self._act_s)
+            again = longer.run()
+            if {*again.broken} >= {*run.broken}:
+                return longer, again
+        return recipe, run
+
+    def _mutated(self) -> RunRecipe:
+        rng, corpus, tactics = self._rng, self._corpus, self._tactics
+        if not (corpus and rng.random() < tactics.returns):
+            return mutation.fresh(self._base, rng, self._kinds)
+        departure = corpus.aim(marks.never(self._reached)) if rng.random() < tactics.aims else corpus.choose()
+        return mutation.leaving(departure, rng.random() < tactics.reseeds, rng)
+
+
 def runs(
     base: RunRecipe, tactics: Tactics = USUAL, kinds: tuple[str, ...] = ()
 ) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
-    """The runs of the search of `base.seed`, with the servers, bug and settings of `base`.
-
-    Their faults are of these `kinds`; without any, each world has its own.
-    """
-    rng = random.Random(f"guided {base.seed}")
-    corpus = Corpus(rng, tactics.rarity)
-    act_s = drawing.act_s(run_value(base.seed, base.servers, base.bug, base.settings))
-    reached: set[str] = set()
-    for number in range(RUNS):
-        if number < DRAWN_FIRST or number % DRAWN_EVERY == 0:
-            seed = rng.randrange(SEED_MAX)
-            recipe = base._replace(seed=seed, knobs=draw_knobs(seed, kinds))
-            run = recipe.run()
-            reached.update(run.reached)
-            yield recipe, run
-            continue
-        if corpus and rng.random() < tactics.returns:
-            departure = corpus.aim(marks.never(reached)) if rng.random() < tactics.aims else corpus.choose()
-            recipe = mutation.leaving(departure, rng.random() < tactics.reseeds, rng)
-        else:
-            recipe = mutation.fresh(base, rng, kinds)
-        trace = Trace()
-        run = recipe.run(watch=trace.watch)
-        corpus.add(mutation.departures(recipe, run.ops, trace))
-        reached.update(run.reached)
-        if run.valid is not True:
-            longer = mutation.with_acts(recipe, act_s)
-            again = longer.run()
-            if {*again.broken} >= {*run.broken}:
-                recipe, run = longer, again
-        if run.valid is False or run.verdict.reasons != [NO_FAULT]:
-            yield recipe, run
+    """All runs of a `Search`."""
+    return iter(Search(base, tactics, kinds))
