@@ -16,7 +16,8 @@ The rules:
 
 1.  Times are microseconds of the run.  The slices of a track are begun and ended (B, E) in the order of time, one
     within another, as the format wants it; where a report's time is before that of the one before it (by no more than
-    its error), it is put at the same time.
+    its error), it is put just after it.  No slice is shorter than a microsecond: Perfetto sorts the ends of one
+    instant before its beginnings, so an empty slice would never end.
 2.  Messages leave and arrive at one instant, but an arrow needs a slice at either end: each gets a microsecond, after
     the one before it.  The exact times are in its arguments.
 3.  Nothing is held back but what is going on: the open slices, and the faults and operations that have not ended.
@@ -94,7 +95,7 @@ class _Track:
 
     def show(self, ns: int, names: list[str], args: Mapping[str, Any] | None = None) -> Iterator[Event]:
         """From now on it is in these slices, the outermost first; the innermost is begun anew."""
-        self.now = max(self.now, ns)
+        self.now = max(self.now + (_SLICE_NS if self.open else 0), ns)
         kept = 0
         while kept < min(len(names) - 1, len(self.open)) and names[kept] == self.open[kept]:
             kept += 1
@@ -108,16 +109,19 @@ class _Track:
 class _Fault:
     def __init__(self, place: int, kind: str) -> None:
         self.place, self.kind = place, kind
+        self.now = 0
         self.open: list[str] = []
 
     def event(self, ph: str, ns: int, name: str, args: Mapping[str, Any] | None = None) -> Event:
-        return _event(ph, FAULTS, 0, ns, name, args) | {"id2": {"local": f"{self.place:#x}"}, "cat": "fault"}
+        self.now = max(self.now, ns)
+        return _event(ph, FAULTS, 0, self.now, name, args) | {"id2": {"local": f"{self.place:#x}"}, "cat": "fault"}
 
     def begin(self, ns: int, name: str, args: Mapping[str, Any]) -> Iterator[Event]:
         self.open.append(name)
         yield self.event("b", ns, name, args)
 
     def end(self, ns: int, depth: int, args: Mapping[str, Any] | None = None) -> Iterator[Event]:
+        ns = max(ns, self.now + _SLICE_NS)
         while len(self.open) > depth:
             yield self.event("e", ns, self.open.pop(), args)
 

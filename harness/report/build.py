@@ -267,8 +267,9 @@ def _proofs(ops: list[Op]) -> list[dict[str, Any]]:
 def _summary(op: Op, value: dict[str, Any]) -> str:
     if op.f == "state":
         epoch = value.get("epoch")
-        role = f"{value.get('role')} {value.get('phase')}" + (f" epoch {epoch}" if epoch is not None else "")
-        return visible(f"{role}{', established' if value.get('established') else ''}: {value.get('reason') or ''}")
+        parts = (value.get("role"), value.get("phase"), epoch is not None and f"epoch {epoch}")
+        role = " ".join(str(part) for part in parts if part) + (", established" if value.get("established") else "")
+        return visible(f"{role}: {value['reason']}" if value.get("reason") else role)
     if op.process == "nemesis":
         return visible(f"{value.get('fault')} {value.get('step')} on {' '.join(texts(value.get('hosts')))}")
     text = compact(op.value)

@@ -66,13 +66,16 @@ _OF_A_FAULT = {"invoke": "ordered", "ok": "done", "fail": "refused", "info": "in
 
 
 def _state(value: Mapping[str, Any]) -> str:
-    vote, epoch = value.get("vote"), value.get("epoch")
+    def field(words: str, name: str) -> str:
+        return "" if value.get(name) is None else words.format(value[name])
+
+    vote = value.get("vote")
     if value.get("role") == "LOOKING":
         stands_for = f", and votes for server {vote.get('leader')}" if isinstance(vote, dict) else ""
-        return f"LOOKING in round {value.get('round')}{stands_for}"
-    who = "" if value.get("role") == "LEADING" else f" server {value.get('leader')}"
-    of_epoch = f", epoch {epoch}" if epoch is not None else ""
-    return f"{value.get('role')}{who}, in {value.get('phase')}{of_epoch} ({value.get('reason')})"
+        return f"LOOKING{field(' in round {}', 'round')}{stands_for}"
+    who = "" if value.get("role") == "LEADING" else field(" server {}", "leader")
+    details = field(", in {}", "phase") + field(", epoch {}", "epoch") + field(" ({})", "reason")
+    return f"{value.get('role')}{who}{details}"
 
 
 def first_violation(verdict: Verdict, promise: str) -> Violation | None:

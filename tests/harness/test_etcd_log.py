@@ -7,8 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from harness.systems.base import Complaint, ProcessStarted, Said, Statement, Unreadable
+from harness.systems.base import Complaint, Ensemble, Place, ProcessStarted, Said, Statement, Unreadable
 from harness.systems.etcd.log import EtcdLog
+from harness.systems.etcd.system import Etcd, EtcdSettings
 
 N1, N2 = "be19309e40994e9a", "8b54340dcad5306"
 
@@ -109,3 +110,12 @@ def test_a_follower_whose_leader_wins_the_next_term_goes_on_following() -> None:
     lines = [f'{{"ts": "2026-12-25T02:10:27.800Z", "msg": "{message}"}}' for message in messages]
     found = [(one.role, one.leader, one.epoch) for text in lines for one in log.read(text) if isinstance(one, Said)]
     assert found == [("FOLLOWING", "a1", 21), ("FOLLOWING", None, 26), ("FOLLOWING", None, 27), ("LOOKING", None, None)]
+
+
+@pytest.mark.parametrize(
+    ("pre_vote", "options"), [(None, []), (False, ["--pre-vote=false"]), (True, ["--pre-vote=true"])]
+)
+def test_pre_vote_is_left_to_the_release_unless_the_plan_sets_it(pre_vote: bool | None, options: list[str]) -> None:
+    settings = EtcdSettings() if pre_vote is None else EtcdSettings(pre_vote=pre_vote)
+    command = Etcd(settings, Ensemble({"n1": Place("n1", 1)})).command("n1")
+    assert [word for word in command.argv if "pre-vote" in word] == options

@@ -198,6 +198,7 @@ def slices(events: list[dict[str, Any]]) -> dict[Any, list[Slice]]:
         elif ph in "Ee":
             begun = stacks[key].pop()
             assert begun["name"] == event["name"], "slices lie one in another"
+            assert begun["ts"] < event["ts"], "in Perfetto an empty slice never ends"
             if ph == "E":
                 found[key].append((begun["ts"], event["ts"], event["name"], begun.get("args")))
         elif ph == "X":
@@ -285,7 +286,9 @@ def test_reports_whose_mapped_times_jitter_stay_in_the_order_of_their_hosts_cloc
 
     ops = [state(0, 2_000_000, 1, "LOOKING"), state(1, 1_500_000, 2, "FOLLOWING"), state(2, 1_800_000, 3, "LOOKING")]
     _, tracks = trace("".join(perfetto(ops)))
-    assert [(begin, name) for begin, _, name, args in tracks["servers"]["n1"] if args] == [(2000, "-")] * 3
+    assert [(begin, name) for begin, _, name, args in tracks["servers"]["n1"] if args] == [
+        (2000 + n, "-") for n in range(3)
+    ]
 
 
 # ---- ShiViz ----------------------------------------------------------------------------------------------------------

@@ -11,12 +11,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.report.build import build
+from checker.history import Op
+from harness.report.build import _summary, build
 from harness.report.columns import Strings, stat, visible
 from harness.report.page import render
 from harness.report.times import clock, lasting
+from harness.shrink.narrative import in_words
 from tests.browser.stories import MS, S
 from tests.checker.story import Story, cut
+
+
+@pytest.mark.parametrize("role", ["LOOKING", "FOLLOWING"])
+def test_what_a_server_did_not_report_is_left_out(role: str) -> None:
+    op = Op(0, 0, "n1", "info", "state", {"role": role})
+    assert _summary(op, op.value) == role
+    assert in_words(op) == f"n1 is {role}"
 
 
 def test_rates_and_times_are_written_with_their_units() -> None:

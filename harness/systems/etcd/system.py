@@ -5,8 +5,8 @@ after 1 to 2 election time-outs of silence, and two that campaign together may s
 row have a chance of less than one in a thousand, so the bound of `convergence` is the two time-outs in which a leader
 is missed, and four rounds of two.  A leader without a quorum notices it within two time-outs (etcd's CheckQuorum).
 
-Without pre-vote, which is off in 3.4 by default, a server that was cut off comes back with a higher term and deposes a
-healthy leader.  That is one more election, and breaks no promise.
+Without pre-vote, which is on by default only from 3.5, a server that was cut off comes back with a higher term and
+deposes a healthy leader.  That is one more election, and breaks no promise.
 """
 
 from __future__ import annotations
@@ -53,7 +53,8 @@ class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     heartbeat_ms: Annotated[int, Meta(gt=0, le=10_000)] = 100
     election_ms: Annotated[int, Meta(gt=0, le=50_000)] = 1000
-    pre_vote: bool = False
+    pre_vote: bool | None = None
+    """None: the default of the installed release, which is off in 3.4 and on from 3.5."""
     peer_port: Port = 2380
     client_port: Port = 2379
 
@@ -145,7 +146,7 @@ class Etcd:
             "initial-cluster-token": TOKEN,
             "heartbeat-interval": settings.heartbeat_ms,
             "election-timeout": settings.election_ms,
-            "pre-vote": str(settings.pre_vote).lower(),
+            **({} if settings.pre_vote is None else {"pre-vote": str(settings.pre_vote).lower()}),
             "logger": "zap",
             "log-outputs": "stderr",
         }
