@@ -4,6 +4,7 @@
 #   make loaded  the tests beside four busy loops a core: 50 minutes with TESTERS=6
 #   make compiled   the inner loop of simulations, in C: twice as many seeds a second
 #   make referee  the checkers against the referee on a million random histories, two hours of two cores
+#   make seeds   FAILING seeds (20) of ten planted bugs through the commands, and GUIDED runs (20,000) of the correct server
 #   make fuzz    CASES mutated inputs (400,000) over all commands, without a network: about an hour
 #   make night   campaigns with places that fail in every way, RUNS runs: two hours
 #   make findings  the schedules of docs/findings.md, three times each: about 30 minutes
@@ -26,7 +27,7 @@ TESTERS ?= 2
 VENV := .venv
 STAMP := $(VENV)/.installed
 
-.PHONY: run test test-lab test-rest journeys recordings loaded check vms attach bench audit referee search fuzz night findings failover compiled host-packages test-packages clean
+.PHONY: run test test-lab test-rest journeys recordings loaded check vms attach bench audit referee seeds search fuzz night findings failover compiled host-packages test-packages clean
 
 run: $(STAMP) host-packages
 	$(VENV)/bin/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
@@ -81,6 +82,12 @@ SEEDS ?= 1000000
 
 referee: $(STAMP) compiled
 	$(VENV)/bin/python -m tests.checker --seeds $(SEEDS) --processes $$(nproc) --keep build/referee
+
+FAILING ?= 20
+GUIDED ?= 20000
+
+seeds: $(STAMP) compiled
+	$(VENV)/bin/python -m tests.seeds --failing $(FAILING) --guided $(GUIDED) --processes $$(nproc) --keep build/seeds
 
 search: $(STAMP) compiled
 	$(VENV)/bin/python -m tests.benchmarks.search_trials

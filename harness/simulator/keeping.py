@@ -16,12 +16,17 @@ from harness.simulator.simulated_run import NAME, SimulatedRun
 def write(run: SimulatedRun, folder: Path) -> None:
     """Writes all but the servers' journals and logs, which the world wrote as it went.  OSError: no room."""
     (folder / "plan.toml").write_text(plan_of(run).to_toml(), encoding="utf-8")
-    run.schedule.save(folder / "schedule.json")
+    write_recipe(run, folder)
     (folder / "history.jsonl").write_bytes(run.history())
     verdict_file.write(run.verdict, folder / "results.json")
+    report_run(folder, run.verdict)
+
+
+def write_recipe(run: SimulatedRun, folder: Path) -> None:
+    """Writes the two files that `onethrone simulate --schedule` repeats the run from.  OSError: no room."""
+    run.schedule.save(folder / "schedule.json")
     inputs = Inputs(run.seed, run.servers, run.bug, run.settings, run.knobs)
     (folder / INPUTS).write_bytes(msgspec.json.format(msgspec.json.encode(inputs), indent=1) + b"\n")
-    report_run(folder, run.verdict)
 
 
 def plan_of(run: SimulatedRun) -> Plan:

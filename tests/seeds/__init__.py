@@ -1,0 +1,122 @@
+"""What holds for any seed, and not only for those that tests picked: `make seeds`.
+
+1.  Each failing seed of a planted bug ends with its verdict and its explanation, and some go through `report`,
+    `replay` and `shrink`.  No command warns, or fails itself.
+2.  Every guided run of the correct server is valid, and its recipe is the same when it is read back from its files.
+
+Each function here is one task for a worker process.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from itertools import islice
+from pathlib import Path
+from typing import NamedTuple
+
+from harness import UsageError
+from harness.simulator import keeping
+from harness.simulator.branching import RunRecipe
+from harness.simulator.explain import STEPS_MAX
+from harness.simulator.guided.search import Search
+from harness.simulator.simulated_run import SimulatedRun
+from harness.simulator.source_run import given
+from harness.simulator.sweep import counts_as
+
+BUGS = (
+    *("epoch-from-own-log", "forgets-epoch", "epoch-granted-again", "promise-after-answer", "votes-by-sid"),
+    *("acks-before-logging", "half-quorum", "leader-silence-ignored", "votes-for-the-dead", "never-steps-down"),
+)
+"""They fail often, and together they break every promise."""
+
+SEEDS_MAX = 2_000
+"""Maximum number of seeds to search for a bug's failing ones."""
+COMMAND_S = 600
+
+
+class Outcome(NamedTuple):
+    """What a task counted, and a line for each thing that is wrong."""
+
+    counts: Counter[str]
+    problems: list[str]
+
+
+def servers_of(seed: int) -> int:
+    return (5, 3)[seed % 2]
+
+
+def check_bug(bug: str, failing: int, followed: int, keep: Path) -> Outcome:
+    """Simulates the first `failing` seeds that fail; the first `followed` of them also go through the other commands.
+
+    Counts the seeds, and those that show each violation code.  The folders of seeds with a problem stay in `keep`.
+    """
+    outcome = Outcome(Counter(), [])
+    runs = (RunRecipe(seed, servers_of(seed), bug=bug).run() for seed in range(SEEDS_MAX))
+    for number, run in enumerate(islice((run for run in runs if run.valid is False), failing)):
+        results = keep / f"{bug}-{run.seed}"
+        problems = _through_the_commands(run, results, number < followed)
+        outcome.problems.extend(problems)
+        outcome.counts.update({"seeds", *(f"{one.promise}/{one.code}" for one in run.verdict.violations)})
+        outcome.counts.update(["too large to explain"] * (run.steps > STEPS_MAX))
+        if not problems:
+            shutil.rmtree(results)
+    if outcome.counts["seeds"] < failing:
+        outcome.problems.append(f"{bug}: only {outcome.counts['seeds']} of {SEEDS_MAX} seeds fail")
+    return outcome
+
+
+def _through_the_commands(run: SimulatedRun, results: Path, follow: bool) -> list[str]:
+    problems = []
+
+    def command(code: int, *arguments: object) -> str:
+        words = [str(argument) for argument in arguments]
+        program = [sys.executable, "-c", "from harness.cli import main; main()"]
+        ended = subprocess.run([*program, *words], capture_output=True, text=True, timeout=COMMAND_S, check=False)
+        if ended.returncode != code or "onethrone: warning" in ended.stderr:
+            problems.append(f"onethrone {shlex.join(words)}: exit {ended.returncode}: {ended.stderr.strip()[-500:]}")
+        return ended.stdout
+
+    explain = run.steps <= STEPS_MAX
+    options = ("--jobs", 1, "--results", results, "--explain" if explain else "--no-explain")
+    printed = command(1, "simulate", "--bug", run.bug, "--seed", run.seed, "--servers", run.servers, "--json", *options)
+    if problems:
+        return problems
+    result = json.loads(printed)
+    if result["summary"] != run.verdict.summary or not result["report"] or ("explained" in result) != explain:
+        problems.append(f"{result['run']}: another verdict, no report, or no explanation")
+    if follow:
+        command(0, "report", result["run"])
+        command(0, "replay", result["run"])
+        command(0, "shrink", result["run"], "--quiet", "--budget", "2m", *options)
+    return problems
+
+
+def check_search(seed: int, runs: int, keep: Path) -> Outcome:
+    """Checks the first `runs` runs of a guided search.  Those with a problem get a folder in `keep`."""
+    outcome = Outcome(Counter(), [])
+    with tempfile.TemporaryDirectory() as scratch:
+        for number, (recipe, run) in enumerate(islice(Search(RunRecipe(seed, servers_of(seed))), runs)):
+            outcome.counts["runs"] += 1
+            if problem := counts_as(run)[1] or _not_read_back(run, Path(scratch)):
+                folder = keep / f"guided-{seed}-{number}"
+                folder.mkdir(parents=True)
+                recipe.run(keep=folder)
+                outcome.problems.append(f"{folder}: {problem}")
+    return outcome
+
+
+def _not_read_back(run: SimulatedRun, folder: Path) -> str:
+    keeping.write_recipe(run, folder)
+    try:
+        read = given(folder)
+    except UsageError as error:
+        return f"its recipe is refused: {error}"
+    fields = ("seed", "servers", "schedule", "bug", "settings", "knobs")
+    other = [field for field in fields if getattr(read, field) != getattr(run, field)]
+    return f"its recipe is read back with another {', '.join(other)}" if other else ""
