@@ -4,10 +4,11 @@ Each group is judged by itself, with its own world and its own promises (`checke
 is in any group, and held if it is in all that could be judged.  Numbers are added up, but for those of which the
 greatest is meant (bounds, and what is called the longest).
 
-    >>> one, two = Result("epochs", True, stats={"reports": 3}), Result("epochs", "unknown", reasons=["no reports"])
-    >>> merged("epochs", {"a": one, "b": two})
-    Result(name='epochs', valid='unknown', violations=[], more_violations=0, reasons=['no reports (group b)'],
-    stats={'reports': 3}, judged=True)
+    >>> one = Result("epochs", True, stats={"reports": 3})
+    >>> two = Result("epochs", "unknown", [], 0, [Reason("x", "none")])
+    >>> both = merged("epochs", {"a": one, "b": two})
+    >>> both.valid, both.reasons, both.stats
+    ('unknown', ['none (group b)'], {'reports': 3})
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import Any
 import msgspec
 
 from checker.names import ORDER
-from checker.promises.base import VIOLATIONS_MAX, Result, Valid, unreported
+from checker.promises.base import VIOLATIONS_MAX, Reason, Result, Valid, unreported
 
 NAMED_MAX = 5
 """Maximum number of groups that a reason names."""
@@ -72,7 +73,7 @@ def merged(promise: str, results: Mapping[str, Result]) -> Result:
     """`results`: of this promise, by group."""
     judged = {group: result for group, result in results.items() if result.judged}
     kept = [
-        msgspec.structs.replace(violation, message=f"{violation.message} (group {group})")
+        msgspec.structs.replace(violation, message=f"{violation.message} (group {group})", group=group)
         for group, result in results.items()
         for violation in result.violations
     ]
@@ -85,16 +86,20 @@ def merged(promise: str, results: Mapping[str, Result]) -> Result:
         _reasons(judged or results),
         _stats(result.stats for result in results.values()),
         bool(judged),
+        any(result.tested for result in (judged or results).values()),
     )
 
 
-def _reasons(results: Mapping[str, Result]) -> list[str]:
+def _reasons(results: Mapping[str, Result]) -> list[Reason]:
     """Each reason once, with the groups that have it."""
-    having: dict[str, list[str]] = {}
+    having: dict[Reason, list[str]] = {}
     for group, result in results.items():
-        for reason in result.reasons:
+        for reason in result.unknown:
             having.setdefault(reason, []).append(group)
-    return [f"{reason} ({_named(groups)})" for reason, groups in having.items()]
+    return [
+        msgspec.structs.replace(reason, message=f"{reason.message} ({_named(groups)})", groups=tuple(groups))
+        for reason, groups in having.items()
+    ]
 
 
 def _named(groups: list[str]) -> str:

@@ -12,6 +12,7 @@ case files, emitted tests and command lines of earlier versions go on to use it,
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Literal, NamedTuple
 
 SAFETY = ("unique-leader", "epochs", "votes", "stored", "leader-history", "durability", "evidence")
 """Broken by what was reported: nothing that comes later can mend it."""
@@ -23,6 +24,38 @@ REPORTED = ("partial-connectivity",)
 """Measured and never judged."""
 
 ORDER = SAFETY + LIVENESS + REPORTED
+
+Severity = Literal["critical", "high", "medium"]
+"""Critical: wrong data, or two leaders.  High: a broken rule that makes those possible.  Medium: a missed bound."""
+
+
+class ViolationType(NamedTuple):
+    """One way in which a promise can break."""
+
+    promise: str
+    severity: Severity
+    title: str
+
+
+CODES = {
+    "two-leaders": ViolationType("unique-leader", "critical", "two leaders shared an epoch"),
+    "epoch-reused": ViolationType("unique-leader", "high", "a leader was established twice in one epoch"),
+    "epoch-decreased": ViolationType("epochs", "high", "a server's epoch decreased"),
+    "epoch-not-accepted": ViolationType("epochs", "high", "a server's current epoch exceeded its accepted epoch"),
+    "double-vote": ViolationType("votes", "high", "a server voted for two leaders in one epoch"),
+    "vote-forgotten": ViolationType("votes", "high", "a server forgot its vote"),
+    "epoch-not-stored": ViolationType("stored", "high", "a server reported an epoch that was not on its disk"),
+    "vote-not-stored": ViolationType("stored", "high", "a server reported a vote that was not on its disk"),
+    "leader-behind": ViolationType("leader-history", "high", "a leader's history was behind its quorum's"),
+    "lost-write": ViolationType("durability", "critical", "committed values were lost"),
+    "aborted-read": ViolationType("durability", "critical", "a read returned a value whose write had failed"),
+    "garbage-read": ViolationType("durability", "critical", "a read returned a value that nobody wrote"),
+    "no-quorum": ViolationType("evidence", "high", "a leader's votes or acknowledgements were no quorum"),
+    "no-evidence": ViolationType("evidence", "high", "a leader never showed its votes or acknowledgements"),
+    "no-leader": ViolationType("convergence", "medium", "a healthy majority had no common leader"),
+    "stale-leader": ViolationType("stepping-down", "medium", "a leader without a quorum did not step down"),
+}
+"""The stable code of each type of violation.  Programs group and compare failures by it, never by a message."""
 
 RENAMED = {"best-history": ("leader-history", "durability")}
 """A name of an earlier version -> the promises that it stands for."""

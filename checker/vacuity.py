@@ -40,7 +40,7 @@ from checker.availability import Availability
 from checker.counted import counted
 from checker.history import History, Op, Process
 from checker.names import LIVENESS
-from checker.promises.base import Result, Violation
+from checker.promises.base import Reason, Result, Violation
 from checker.servers import FOR_EVER
 from checker.vocabulary import BOUND_MAX_S, End, FaultOp, RunOp
 
@@ -116,14 +116,15 @@ class Happened:
                 self.verified[op.f] += 1
 
 
-def hindered(run: RunOp, end: End | None) -> dict[str, str]:
+def hindered(run: RunOp, end: End | None) -> dict[str, Reason]:
     """Host -> what kept its server from taking part."""
-    return {} if end is None else {host: why for host, why in end.hindered.items() if host in run.ensemble}
+    stated = {} if end is None else end.hindered
+    return {host: Reason("hindered", why, (host,)) for host, why in stated.items() if host in run.ensemble}
 
 
 def missing(
     run: RunOp, end: End | None, lines: int, late: Mapping[int, Process], unreadable: Mapping[str, int]
-) -> tuple[dict[str, str], list[str]]:
+) -> tuple[dict[str, Reason], list[Reason]]:
     """Host -> what of it is missing; and the reasons for the verdict.
 
     `lines` are missing from the history; `late` are the ops that could not be ordered, and whose they are; `unreadable`
@@ -132,33 +133,43 @@ def missing(
     holes = {host: f"{counted(count, 'line')} of {host} could not be used" for host, count in unreadable.items()}
     reasons = []
     if end is None:
-        reasons.append("the history was cut off: it has no end op; the promises were checked up to the cut")
+        reasons.append(
+            Reason("cut-off", "the history was cut off: it has no end op; the promises were checked up to the cut")
+        )
     else:
         if not end.complete:
             why = f": {end.reason}" if end.reason else ""
-            reasons.append(f"the run ended before its time{why}")
+            reasons.append(Reason("ended-early", f"the run ended before its time{why}"))
         for host in run.ensemble:
             stream = end.streams.get(host)
             if stream is None or stream.sent is None or stream.received is None:
                 holes[host] = f"nobody knows how many events {host} sent"
             elif stream.sent not in (stream.received, stream.received + unreadable.get(host, 0)):
                 holes[host] = f"{host} sent {counted(stream.sent, 'event')} and {stream.received} arrived"
-    reasons += holes.values()
+    by_host = {host: Reason("events-missing", why, (host,)) for host, why in holes.items()}
+    reasons += by_host.values()
     if lines:
-        reasons.append(f"{counted(lines, 'line')} {'is' if lines == 1 else 'are'} missing from the history")
+        message = f"{counted(lines, 'line')} {'is' if lines == 1 else 'are'} missing from the history"
+        reasons.append(Reason("lines-missing", message))
     if late:
-        reasons.append(f"ops came too late, or out of their host's own order: {list(late)[:10]}")
+        reasons.append(Reason("late-ops", f"ops came too late, or out of their host's own order: {list(late)[:10]}"))
     if lines or late:
-        holes = dict.fromkeys(run.ensemble, "ops are missing or late")
-    return holes, reasons
+        by_host = dict.fromkeys(run.ensemble, Reason(reasons[-1].code, "ops are missing or late"))
+    return by_host, reasons
+
+
+def withdrawn(violation: Violation, cause: Reason) -> Reason:
+    """The reason that takes the place of a violation which `cause` puts in doubt."""
+    message = f"not held against it, since {cause.message}: {violation.message}"
+    return Reason(cause.code, message, tuple(violation.servers))
 
 
 def withdraw(
     result: Result,
     voters: list[str],
-    holes: Mapping[str, str],
+    holes: Mapping[str, Reason],
     late: Mapping[int, Process],
-    hindered: Mapping[str, str],
+    hindered: Mapping[str, Reason],
 ) -> None:
     """Takes back the violations that rest on silence where events are missing, or on an order that is not known.
 
@@ -174,38 +185,38 @@ def withdraw(
         of_order = result.name in ORDER_OF_ONE and len(servers) == 1 < len(violation.ops)
         joined = result.name == "leader-history" and len(violation.ops) > 1
         if hole is not None and (result.name in SILENCE or joined):
-            shaky.append(f"not held against it, since {hole}: {violation.message}")
+            shaky.append(withdrawn(violation, hole))
         elif of_order and unordered.intersection(servers):
-            shaky.append(f"not held against it, since its reports came out of their order: {violation.message}")
+            shaky.append(withdrawn(violation, Reason("late-ops", "its reports came out of their order")))
         else:
             kept.append(violation)
     if not shaky:
         return
     result.violations = kept
-    result.reasons = result.reasons + shaky
+    result.unknown = result.unknown + shaky
     if not result.violations:
         result.valid, result.more_violations = "unknown", 0
 
 
 def withdraw_after_lie(result: Result, happened: Happened) -> None:
     """Takes back the violations that a disk may have caused which lied."""
-    excused = [f"not held against it, since a disk lied: {v.message}" for v in result.violations if happened.excuses(v)]
+    excused = [withdrawn(v, Reason("disk-lied", "a disk lied")) for v in result.violations if happened.excuses(v)]
     if excused:
         result.violations = [violation for violation in result.violations if not happened.excuses(violation)]
-        result.reasons, result.more_violations = result.reasons + excused, 0
+        result.unknown, result.more_violations = result.unknown + excused, 0
         if not result.violations:
             result.valid = "unknown"
 
 
-def too_little(results: Mapping[str, Result], happened: Happened, worlds: Iterable[Availability]) -> list[str]:
+def too_little(results: Mapping[str, Result], happened: Happened, worlds: Iterable[Availability]) -> list[Reason]:
     """Why nothing was put to the test."""
     reasons = []
     if not results["unique-leader"].stats.get("established"):
-        reasons.append("no leader was ever established")
+        reasons.append(Reason("no-leader-ever", "no leader was ever established"))
     if not sum(happened.verified.values()):
-        reasons.append(NO_FAULT)
+        reasons.append(Reason("no-fault", NO_FAULT))
     if any(world.never_got_the_processor() for world in worlds):
-        reasons.append("every host was starved of the processor for as long as its server took part")
+        reasons.append(Reason("starved", "every host was starved of the processor for as long as its server took part"))
     if not any(result.judged for result in results.values()):
-        reasons.append("no promise is judged")
+        reasons.append(Reason("nothing-judged", "no promise is judged"))
     return reasons

@@ -18,7 +18,7 @@ from checker.decoding import Decoding
 from checker.groups import combine
 from checker.history import History, HistoryError, Op, read
 from checker.names import PromiseNames
-from checker.promises.base import Result, Valid, Violation, seconds
+from checker.promises.base import Reason, Result, Valid, Violation, seconds
 from checker.reported_errors import ReportedError
 from checker.routing import Routing
 from checker.vocabulary import ValueProblem
@@ -29,7 +29,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     valid: Valid
     summary: str
-    reasons: list[str]
+    unknown: list[Reason]
     """Why it is unknown (or would be, were it not invalid)."""
     results: list[Result]
     """In the order of `checker.names`: safety first."""
@@ -46,6 +46,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """In a run with groups, each of them."""
 
     @property
+    def reasons(self) -> list[str]:
+        """The messages of `unknown`."""
+        return [reason.message for reason in self.unknown]
+
+    @property
     def violations(self) -> list[Violation]:
         """All violations of the judged promises, by time."""
         return sorted(
@@ -60,9 +65,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     def to_dict(self) -> dict[str, Any]:
         """The object in `results.json`."""
         fields: dict[str, Any] = msgspec.to_builtins(self)
-        results = fields.pop("results")
-        fields["results"] = {result.pop("name"): result for result in results}
-        return fields
+        results = zip(fields.pop("results"), self.results, strict=True)
+        by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
+        return fields | {"reasons": self.reasons, "results": by_name}
 
     def to_json(self) -> str:
         """The text of `results.json`."""
@@ -120,11 +125,16 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
     judged = [result for result in results.values() if result.judged]
     several = systems.of(run)
     systems.name_in(judged, several)
-    reasons += [f"{r.name}: {reason}" for r in judged if r.valid is not True for reason in r.reasons]
+    reasons += [
+        msgspec.structs.replace(reason, message=f"{result.name}: {reason.message}", promise=result.name)
+        for result in judged
+        if result.valid is not True
+        for reason in result.unknown
+    ]
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"
-    sentence = summary.sentence(valid, results, run.unjudged, reasons, happened)
+    sentence = summary.sentence(valid, results, run.unjudged, [reason.message for reason in reasons], happened)
     return Verdict(
         valid,
         " ".join(filter(None, [sentence, routing.complaints.summary()])),

@@ -7,6 +7,7 @@ from typing import Any, Literal, Protocol, TypeGuard
 import msgspec
 
 from checker.history import Op
+from checker.names import CODES, Severity
 
 Valid = bool | Literal["unknown"]
 
@@ -31,6 +32,24 @@ class Violation(msgspec.Struct, omit_defaults=True):
     """Of liveness, when the bound began to run, in nanoseconds of the run."""
     until: int | None = None
     """Of liveness, until when what was due is known not to have happened, in nanoseconds of the run."""
+    code: str = ""
+    """A key of `checker.names.CODES`; empty in the results of versions before 0.3."""
+    severity: Severity | None = None
+    group: str | None = None
+    """None in a run without groups, and for a promise of the whole run."""
+    numbers: dict[str, int | float] = {}
+    """The figures of the message by name, such as `epoch`, `lost` or `duration_s`."""
+
+
+class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Why a promise, or a whole run, is unknown.  docs/history.md lists the codes."""
+
+    code: str
+    message: str
+    servers: tuple[str, ...] = ()
+    promise: str | None = None
+    """In a verdict's list, the promise that it belongs to; None if it concerns the whole run."""
+    groups: tuple[str, ...] = ()
 
 
 class Result(msgspec.Struct):
@@ -41,11 +60,18 @@ class Result(msgspec.Struct):
     violations: list[Violation] = []
     more_violations: int = 0
     """Violations beyond those that are listed."""
-    reasons: list[str] = []
-    """Why it is unknown, in words."""
+    unknown: list[Reason] = []
+    """Why it is unknown, or not judged."""
     stats: dict[str, Any] = {}
     judged: bool = True
     """False: it is reported only, and has no part in the verdict."""
+    tested: bool = True
+    """False: the run never put the promise to the test, so it neither held nor broke."""
+
+    @property
+    def reasons(self) -> list[str]:
+        """The messages of `unknown`."""
+        return [reason.message for reason in self.unknown]
 
     @property
     def violation_count(self) -> int:
@@ -98,20 +124,24 @@ class Violations:
 
     def add(
         self,
+        code: str,
         message: str,
         ops: list[int],
         servers: list[str],
         faults: list[dict[str, Any]],
         time: int,
         span: tuple[int, int] | tuple[None, None] = (None, None),
+        **numbers: int | float | None,
     ) -> None:
-        """`span`: the violation's `since` and `until`."""
+        """`span`: the violation's `since` and `until`.  `numbers`: its figures; one that is None is left out."""
         self.count += 1
         if len(self.kept) < VIOLATIONS_MAX:
-            ops = sorted(set(ops))
-            self.kept.append(Violation(self.promise, message, ops, sorted(set(servers)), faults, time, *span))
+            violation = Violation(self.promise, message, sorted(set(ops)), sorted(set(servers)), faults, time, *span)
+            violation.code, violation.severity = code, CODES[code].severity
+            violation.numbers = {name: number for name, number in numbers.items() if number is not None}
+            self.kept.append(violation)
 
-    def result(self, stats: dict[str, Any], reasons: list[str] | None = None) -> Result:
+    def result(self, stats: dict[str, Any], reasons: list[Reason] | None = None) -> Result:
         """Invalid with any violation, else unknown with any reason, else valid."""
         valid: Valid = False if self.count else "unknown" if reasons else True
         return Result(self.promise, valid, self.kept, self.count - len(self.kept), reasons or [], stats)
@@ -119,7 +149,7 @@ class Violations:
 
 def unreported(promise: str, reason: str) -> Result:
     """The result of a promise about what few systems report, in a run in which nothing of it was: it is not judged."""
-    return Result(promise, "unknown", reasons=[reason], judged=False)
+    return Result(promise, "unknown", unknown=[Reason("not-reported", reason)], judged=False)
 
 
 def seconds(ns: int) -> float:

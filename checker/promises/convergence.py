@@ -46,7 +46,7 @@ from typing import Any, Final, NamedTuple
 
 from checker.availability import Availability
 from checker.history import Op
-from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Result, Violations, seconds
+from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds
 from checker.servers import FOR_EVER, Servers
 from checker.vocabulary import EVERY, RunOp
 
@@ -253,7 +253,17 @@ class Convergence:
         if op_index is not None:
             ops.append(op_index)
         since = window.without_since
-        self.violations.add(message, ops, members, faults, since + self.bound_ns, (since, until))
+        self.violations.add(
+            "no-leader",
+            message,
+            ops,
+            members,
+            faults,
+            since + self.bound_ns,
+            (since, until),
+            duration_s=seconds(lasted),
+            bound_s=seconds(self.bound_ns),
+        )
 
     def _picture(self, window: Window) -> tuple[Servers, list[dict[str, Any]]]:
         """The world in the stretch that began last, or as near to it as there is a picture."""
@@ -285,7 +295,7 @@ class Convergence:
             )
             reasons += [f"not held against it, therefore: {violation.message}" for violation in self.violations.kept]
             self.violations = Violations(self.name)
-        return self.violations.result(stats, reasons)
+        return self.violations.result(stats, [Reason("no-recovery", reason) for reason in reasons])
 
     def _starved_in(self, act: str) -> str:
         hosts = self.world.conditions.starvation.within(act)

@@ -33,7 +33,7 @@ import msgspec
 
 from checker.availability import Availability
 from checker.history import Op, Process
-from checker.promises.base import Result, Violations
+from checker.promises.base import Reason, Result, Violations
 from checker.vocabulary import ValueProblem
 
 UNTRIED, TRIED, FAILED, ABORTED, READ, ACKNOWLEDGED = range(6)
@@ -295,7 +295,7 @@ class Durability:
             return
         if result != key:
             message = f"a read of {key} returned {result} (op {op.index})"
-            self.violations.add(message, [op.index], [op.server] if op.server else [], [], op.time)
+            self._bad_read("garbage-read", message, op, 1)
         elif known == UNTRIED:
             self._phantom(op, 1, [key])
         elif known < ABORTED:
@@ -340,7 +340,10 @@ class Durability:
         verb = "was" if len(values) == 1 else "were"
         named = f"{spell(values[:LISTED_MAX])}{', ...' if len(values) > LISTED_MAX else ''}"
         message = f"{named} {verb} read although the create failed, which says that it did not happen (op {op.index})"
-        self.violations.add(message, [op.index], [op.server] if op.server else [], [], op.time)
+        self._bad_read("aborted-read", message, op, len(values))
+
+    def _bad_read(self, code: str, message: str, op: Op, count: int) -> None:
+        self.violations.add(code, message, [op.index], [op.server] if op.server else [], [], op.time, values=count)
 
     def _phantom(self, op: Op, count: int, named: list[int]) -> None:
         if len(self.phantoms) < LISTED_MAX:
@@ -367,13 +370,13 @@ class Durability:
     def finish(self) -> Result:
         reasons = []
         if not self.acknowledged:
-            reasons.append("no create was acknowledged")
+            reasons.append(Reason("no-writes", "no create was acknowledged"))
         if not self.final_reads:
-            reasons.append("there is no final read (a read-all in phase everyone or end)")
+            reasons.append(Reason("no-final-read", "there is no final read (a read-all in phase everyone or end)"))
         else:
             unread = [host for host in self.world.voters if host not in self.final_reads]
             if unread:
-                reasons.append(f"no final read of {', '.join(unread)}")
+                reasons.append(Reason("no-final-read", f"no final read of {', '.join(unread)}", tuple(unread)))
         for read in self.lacking:
             ops = [read.op.index, *(index for value in read.named for index in self.committed_at.get(value, []))]
             message = (
@@ -381,17 +384,27 @@ class Durability:
                 f"{spell(read.named)}{', ...' if read.missing > len(read.named) else ''} "
                 f"(acknowledged or read before, not in the final read, op {read.op.index})"
             )
-            self.violations.add(message, ops, [str(read.op.server)], self.world.faults_now(), read.op.time)
+            self.violations.add(
+                "lost-write",
+                message,
+                ops,
+                [str(read.op.server)],
+                self.world.faults_now(),
+                read.op.time,
+                lost=read.missing,
+                acknowledged=self.acknowledged,
+            )
         for op, count, named in self.phantoms:
             words = f"{spell(named)}{', ...' if count > len(named) else ''}"
             failed = [value for value in named if self.values[value] == FAILED]
             if self.world.lines_missing and failed:
                 self._aborted(op, failed)  # of its create only the answer is there, and that came later
             elif self.world.lines_missing:
-                reasons.append(f"op {op.index} returned {words}, whose creates may be in the missing lines")
+                message = f"op {op.index} returned {words}, whose creates may be in the missing lines"
+                reasons.append(Reason("lines-missing", message))
             else:
                 message = f"a read returned what nobody tried to create: {words} (op {op.index})"
-                self.violations.add(message, [op.index], [op.server] if op.server else [], [], op.time)
+                self._bad_read("garbage-read", message, op, count)
         stats: dict[str, Any] = {
             "creates": self.tried,
             "acknowledged": self.acknowledged,

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from checker.availability import Availability
 from checker.history import Op, Process
-from checker.promises.base import EVERY_STATE, Result, Violations
+from checker.promises.base import EVERY_STATE, Reason, Result, Violations
 from checker.vocabulary import Started, State
 
 NONE_YET = -(1 << 62)
@@ -65,12 +65,30 @@ class Epochs:
                 last.accepted, last.accepted_op = current, index  # it is at least that, though it was not reported
             if accepted is not None and current > accepted:
                 message = f"{host} has current epoch {current}, above its accepted epoch {accepted} (op {op.index})"
-                self.violations.add(message, [op.index], [str(host)], self.world.faults_now(), op.time)
+                self.violations.add(
+                    "epoch-not-accepted",
+                    message,
+                    [op.index],
+                    [str(host)],
+                    self.world.faults_now(),
+                    op.time,
+                    current_epoch=current,
+                    accepted_epoch=accepted,
+                )
 
     def _fell(self, op: Op, host: Process, which: str, highest: int, at: int, epoch: int) -> None:
         message = f"{host}'s {which} epoch fell from {highest} (op {at}) to {epoch} (op {op.index})"
-        self.violations.add(message, [at, op.index], [str(host)], self.world.faults_now(), op.time)
+        self.violations.add(
+            "epoch-decreased",
+            message,
+            [at, op.index],
+            [str(host)],
+            self.world.faults_now(),
+            op.time,
+            previous_epoch=highest,
+            epoch=epoch,
+        )
 
     def finish(self) -> Result:
-        reasons = [] if self.reports else ["no server reported its epochs"]
+        reasons = [] if self.reports else [Reason("not-reported", "no server reported its epochs")]
         return self.violations.result({"reports": self.reports}, reasons)

@@ -34,7 +34,7 @@ from typing import Any
 
 from checker.availability import Availability
 from checker.history import Op, Process
-from checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Result, Violations
+from checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
 from checker.promises.leadership import Leadership, Leaderships
 from checker.servers import FOR_EVER
 from checker.vocabulary import CastVote, Started, State, Stopped
@@ -79,8 +79,8 @@ class Evidence:
         self.violations = Violations(self.name)
         self.leaderships = Leaderships(_ShowingLeadership)
         self.judged = 0
-        self.unfinished: list[str] = []
-        """What nobody can know, in words."""
+        self.unfinished: list[Reason] = []
+        """Evidence that a leader had no time to show."""
 
     def feed(self, op: Op) -> None:
         ended, now = self.leaderships.take(op)
@@ -137,7 +137,7 @@ class Evidence:
             words = " and ".join(NEEDED[kind] for kind in early)
             who = f"{host}, established at op {claims[early[0]].index},"
             before = f"the history ends before {who}" if ended is None else f"{who} was killed before it"
-            self.unfinished.append(f"{before} showed its {words}")
+            self.unfinished.append(Reason("evidence-pending", f"{before} showed its {words}", (str(host),)))
         lacking = [kind for kind in lacking if kind not in early]
         for kind in lacking:
             if kind in shown:
@@ -147,7 +147,9 @@ class Evidence:
             op = claims[missing[0]]
             words = " and ".join(NEEDED[kind] for kind in missing)
             message = f"{host} was established in epoch {op.value.epoch} (op {op.index}) and never showed its {words}"
-            self.violations.add(message, [op.index], [str(host)], self.world.faults_now(), op.time)
+            self.violations.add(
+                "no-evidence", message, [op.index], [str(host)], self.world.faults_now(), op.time, epoch=op.value.epoch
+            )
 
     def _too_few(self, host: Process, of_epoch: int | None, words: str, shown: EvidenceShown) -> None:
         quorums = self.world.quorums
@@ -159,7 +161,17 @@ class Evidence:
             f"{host} leads{epoch} with {words} of {voters}{beside}: "
             f"not a quorum of {sorted(quorums.voters)} (op {shown.last})"
         )
-        self.violations.add(message, [shown.first, shown.last], [str(host)], shown.faults, shown.time)
+        self.violations.add(
+            "no-quorum",
+            message,
+            [shown.first, shown.last],
+            [str(host)],
+            shown.faults,
+            shown.time,
+            epoch=of_epoch,
+            shown=len(voters),
+            voters=len(quorums.voters),
+        )
 
     def _had_no_time(self, leadership: _ShowingLeadership, kind: str, ended: Op | None) -> bool:
         """Whether this evidence may be in a report that nobody has, or that the server did not live to write."""
@@ -176,7 +188,8 @@ class Evidence:
     def finish(self) -> Result:
         for host, leadership in self.leaderships.under_way.items():
             self._end(host, leadership, None)
-        reasons = self.unfinished + ([] if self.judged else ["no established leader, so no evidence to look at"])
+        none = Reason("no-leader-ever", "no established leader, so no evidence to look at")
+        reasons = self.unfinished + ([] if self.judged else [none])
         return self.violations.result({"leaderships": self.judged}, reasons)
 
 

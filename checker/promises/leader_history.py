@@ -27,7 +27,7 @@ from typing import Any
 
 from checker.availability import Availability
 from checker.history import Op
-from checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Result, Violations
+from checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
 from checker.promises.leadership import Leadership, Leaderships
 from checker.vocabulary import Proof, Started, State, Stopped
 
@@ -70,7 +70,8 @@ class LeaderHistory:
             for message, shown, better, faults in leadership.worse:
                 host, by_itself = str(op.process), shown.value.established
                 ops = [shown.index] if by_itself else [shown.index, leadership.established.index]
-                self.violations.add(message, ops, [host, *better] if by_itself else [host], faults, shown.time)
+                servers = [host, *better] if by_itself else [host]
+                self.violations.add("leader-behind", message, ops, servers, faults, shown.time, epoch=leadership.epoch)
             leadership.worse.clear()
 
     def _compare(self, op: Op, proof: Proof, leadership: _ComparedLeadership) -> None:
@@ -97,7 +98,7 @@ class LeaderHistory:
     def finish(self) -> Result:
         reasons = []
         if self.leaders and not self.judged:
-            reasons.append("no leader showed its own (current epoch, last zxid)")
+            reasons.append(Reason("not-reported", "no leader showed its own (current epoch, last zxid)"))
         return self.violations.result({"leaders_judged": len(self.judged)}, reasons)
 
 

@@ -28,7 +28,7 @@ from __future__ import annotations
 
 from checker.availability import Availability
 from checker.history import Op
-from checker.promises.base import OF_THE_WORLD, Result, Violations, seconds
+from checker.promises.base import OF_THE_WORLD, Reason, Result, Violations, seconds
 from checker.vocabulary import EVERY, RunOp
 
 LOSSES_MAX = 1000
@@ -131,7 +131,18 @@ class SteppingDown:
                     f"(bound {seconds(self.bound_ns)} s; from op {loss.op})"
                 )
                 ops = [loss.state_op, loss.op, *loss.until_ops]
-                found.add(message, ops, [loss.host], loss.faults, loss.since + self.bound_ns, (loss.since, loss.until))
+                found.add(
+                    "stale-leader",
+                    message,
+                    ops,
+                    [loss.host],
+                    loss.faults,
+                    loss.since + self.bound_ns,
+                    (loss.since, loss.until),
+                    epoch=loss.epoch,
+                    duration_s=seconds(loss.until - loss.since),
+                    bound_s=seconds(self.bound_ns),
+                )
         found.count += self.more if found.kept else 0
         return found
 
@@ -143,5 +154,5 @@ class SteppingDown:
             "leaders_without_quorum": self.losses,
             "longest_s": seconds(max([self.longest_ns, *(loss.until - loss.since for loss in self.too_long)])),
         }
-        reasons = [f"only the first {LOSSES_MAX} leaders that seemed late were judged"] if self.more else []
+        reasons = [Reason("too-many", f"only the first {LOSSES_MAX} late leaders were judged")] if self.more else []
         return self.violations.result(stats, reasons)

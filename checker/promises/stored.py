@@ -71,23 +71,39 @@ class StoredAsReported:
         if said.accepted is not None and disk.accepted_epoch is not None:
             comparable = True
             if disk.accepted_epoch < (epoch := said.accepted.value.accepted_epoch):
-                self._lost(op, f"accepted epoch {epoch}", said.accepted.index, str(disk.accepted_epoch))
+                self._lost(
+                    "epoch-not-stored",
+                    epoch,
+                    op,
+                    f"accepted epoch {epoch}",
+                    said.accepted.index,
+                    str(disk.accepted_epoch),
+                )
         if said.current is not None and disk.current_epoch is not None:
             comparable = True
             if disk.current_epoch < (epoch := said.current.value.current_epoch):
-                self._lost(op, f"current epoch {epoch}", said.current.index, str(disk.current_epoch))
+                self._lost(
+                    "epoch-not-stored", epoch, op, f"current epoch {epoch}", said.current.index, str(disk.current_epoch)
+                )
         if said.granted is not None and disk.granted is not None:
             comparable = True
             vote, at = said.granted.value.granted, said.granted.index
             if not keeps(vote, disk.granted):
                 run = self.world.run
-                self._lost(op, f"that it granted {in_words(vote, run)}", at, in_words(disk.granted, run))
+                self._lost(
+                    "vote-not-stored",
+                    vote.epoch,
+                    op,
+                    f"that it granted {in_words(vote, run)}",
+                    at,
+                    in_words(disk.granted, run),
+                )
         self.compared += comparable
 
-    def _lost(self, op: Op, reported: str, at: int, found: str) -> None:
+    def _lost(self, code: str, epoch: int, op: Op, reported: str, at: int, found: str) -> None:
         host = str(op.process)
         message = f"{host} reported {reported} (op {at}), and died with {found} on its disk (op {op.index})"
-        self.violations.add(message, [at, op.index], [host], self.world.faults_now(), op.time)
+        self.violations.add(code, message, [at, op.index], [host], self.world.faults_now(), op.time, epoch=epoch)
 
     def finish(self) -> Result:
         result = self.violations.result({"disks_compared": self.compared})

@@ -55,7 +55,8 @@ class UniqueLeader:
             )
         else:
             message = f"{host} was established in epoch {epoch} twice: at op {first[1]}, and again at op {op.index}"
-        self.violations.add(message, [first[1], op.index], [str(first[0]), str(host)], self.world.faults_now(), op.time)
+        code, servers = "two-leaders" if first[0] != host else "epoch-reused", [str(first[0]), str(host)]
+        self.violations.add(code, message, [first[1], op.index], servers, self.world.faults_now(), op.time, epoch=epoch)
 
     def finish(self) -> Result:
         return self.violations.result({"epochs": len(self.owners), "established": self.established})

@@ -69,7 +69,8 @@ class Votes:
         run, host = self.world.run, str(op.process)
         whose = f"{host}'s disk says that it" if type(op.value) is OnDisk else host
         message = f"{whose} granted {in_words(before, run)} (op {at}), and then {in_words(vote, run)} (op {op.index})"
-        self.violations.add(message, [at, op.index], [host], self.world.faults_now(), op.time)
+        code = "double-vote" if vote.epoch == before.epoch and vote.to != "nobody" else "vote-forgotten"
+        self.violations.add(code, message, [at, op.index], [host], self.world.faults_now(), op.time, epoch=before.epoch)
 
     def finish(self) -> Result:
         if not (self.said or self.on_disk):

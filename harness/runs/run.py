@@ -40,7 +40,7 @@ from typing import Any, NoReturn
 import msgspec
 
 from checker.counted import counted
-from checker.promises.base import Valid
+from checker.promises.base import Reason, Valid
 from checker.verdict import Verdict, check
 from checker.vocabulary import RunOp
 from harness import HarnessError, HostError, UsageError, unexpected
@@ -165,7 +165,9 @@ def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupt
     verdict = check(folder.history)
     if failure and verdict.valid is True:
         why = f"the history broke no promise, but the run did not finish: {_first_line(failure).rstrip('.')}"
-        verdict = msgspec.structs.replace(verdict, valid="unknown", summary=f"Unknown: {why}.", reasons=[why])
+        verdict = msgspec.structs.replace(
+            verdict, valid="unknown", summary=f"Unknown: {why}.", unknown=[Reason("harness-failed", why)]
+        )
     try:
         verdict_file.write(verdict, folder.verdict)
     except OSError as error:

@@ -8,7 +8,7 @@ import pytest
 
 from checker import groups, vacuity
 from checker.history import HistoryError, Op, Ordered, read
-from checker.promises.base import Result, unreported
+from checker.promises.base import Reason, Result, unreported
 from checker.promises.durability import FAILED, Values
 from checker.spells import Spells
 from checker.verdict import check
@@ -74,7 +74,9 @@ def test_votes_are_counted_when_they_are_given(tmp_path: Path) -> None:
 def test_groups_that_report_nothing_count_only_if_none_reports_anything() -> None:
     silent = unreported("votes", "no votes")
     assert groups.merged("votes", {"a": Result("votes", True), "b": silent}) == Result("votes", True)
-    assert groups.merged("votes", {"b": silent}) == Result("votes", "unknown", [], 0, ["no votes (group b)"], {}, False)
+    assert groups.merged("votes", {"b": silent}) == Result(
+        "votes", "unknown", [], 0, [Reason("not-reported", "no votes (group b)", groups=("b",))], {}, False
+    )
 
 
 def test_a_cut_history_may_state_a_lease_of_zero_and_must_state_a_run(tmp_path: Path) -> None:
