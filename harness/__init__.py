@@ -7,6 +7,7 @@ promise is never an error: it is a verdict, with exit code 1.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 
 def _printable(text: str) -> str:
@@ -46,6 +47,14 @@ class UsageError(Exception):
     def __str__(self) -> str:
         message = f"{self.where}: {self.what}" if self.where else self.what
         return f"{message}\n  {self.remedy}" if self.remedy else message
+
+
+class UnusableHosts(UsageError):
+    """Hosts on which no run can take place.  Each of the `problems` is a sentence that names its host."""
+
+    def __init__(self, problems: Sequence[str], *, remedy: str = "") -> None:
+        self.problems = problems
+        super().__init__("\n".join(f"hosts: {problem}" for problem in problems), remedy=remedy)
 
 
 class HarnessError(Exception):

@@ -265,8 +265,8 @@ class _Reading:
         if op.type != "ok" or not raw.get("evidence"):
             self.found.refused[op.f] = self.found.refused.get(op.f, 0) + 1
             return
-        word = str(raw.get("reason") or "").partition(" (")
-        _count(self.found.faults, op.f, SUBSTITUTE if word[1] else word[0] or LINKS)
+        aim = str(raw.get("reason") or LINKS)
+        _count(self.found.faults, op.f, aim if aim in WORDS or aim == LINKS else SUBSTITUTE)
         for state in states:
             _count(self.found.victims, op.f, state)
         if side and _cuts(op.f):

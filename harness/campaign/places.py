@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from harness import HostError, UsageError
+from harness import HostError, UnusableHosts, UsageError
 from harness.campaign.plan import CampaignPlan, fits, hosts_of, mixes_of, run_plan
 from harness.hosts import consent
 from harness.hosts.cluster import cluster
@@ -29,8 +29,7 @@ def check(plan: CampaignPlan, say: Callable[[str], None]) -> None:
                 with cluster(run, Progress(quiet=True)):
                     pass
             except (UsageError, HostError) as error:
-                sentences = [line.removeprefix("hosts: ") for line in _what(error).splitlines()]
-                problems += [f"[hosts] ensembles: {ensemble}: {sentence}" for sentence in sentences]
+                problems += [f"[hosts] ensembles: {ensemble}: {sentence}" for sentence in _problems(error)]
                 remedies += error.remedy.splitlines()
                 break
     if problems:
@@ -50,5 +49,7 @@ def _runs(plan: CampaignPlan, ensemble: str) -> Iterator[Plan]:
                 yield run
 
 
-def _what(error: UsageError | HostError) -> str:
-    return f"{error.host}: {error.what}" if isinstance(error, HostError) else error.what
+def _problems(error: UsageError | HostError) -> Sequence[str]:
+    if isinstance(error, UnusableHosts):
+        return error.problems
+    return (f"{error.host}: {error.what}" if isinstance(error, HostError) else error.what).splitlines()

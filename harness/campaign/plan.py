@@ -36,7 +36,7 @@ from harness.hosts.ssh import SshTransport
 from harness.plan import checks, durations, toml
 from harness.plan.file import independent
 from harness.plan.hosts import STATE_DIRECTORY, on_hosts, wrong_addresses
-from harness.plan.lines import KeyPath, place_of
+from harness.plan.lines import KeyPath, Problem
 from harness.plan.schema import (
     DAY_S,
     BoundsPlan,
@@ -70,6 +70,7 @@ VALID, VIOLATION = "valid", "violation"
 WORLDS = (HOSTS, SIMULATOR)
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
+_A_NAME = "a name of at most 40 letters, digits, '.', '_' and '-'"
 LENGTH_MAX_S = 30 * 86_400
 COMBINATIONS_MAX = 5000
 """Of ensemble, setting, size and mix: each is checked before the campaign begins."""
@@ -255,7 +256,7 @@ def seconds_of(text: str, where: str) -> float:
 def load(path: Path) -> CampaignPlan:
     """Read a plan and check it whole.  Raises UsageError with everything that is wrong, one problem a line."""
     document = toml.read(path, f"`onethrone campaign --init {path}` writes one.")
-    unreadable: list[str] = []
+    unreadable: list[Problem] = []
     plan = toml.decode(document, CampaignPlan, unreadable)
     if plan.hosts.ssh_config:
         beside = str(path.resolve().parent / plan.hosts.ssh_config)
@@ -348,18 +349,24 @@ def mixes_of(plan: CampaignPlan, setting: Setting) -> tuple[str, ...]:
 # ---- what cannot be carried out --------------------------------------------------------------------------------------
 
 
-def _problems(plan: CampaignPlan) -> list[str]:
+def _problems(plan: CampaignPlan) -> list[Problem]:
     each = sum(max(1, len(setting.servers)) * max(1, len(mixes_of(plan, setting))) for setting in plan.settings)
     combinations = max(1, len(plan.hosts.ensembles)) * max(1, each)
     if combinations > COMBINATIONS_MAX:
-        return [f"[[settings]] {combinations} combinations of size, mix and ensemble; {COMBINATIONS_MAX} at most"]
+        return [
+            Problem(
+                "",
+                "",
+                f"[[settings]] {combinations} combinations of size, mix and ensemble; {COMBINATIONS_MAX} at most",
+            )
+        ]
     problems = [*_wrong_words(plan), *checks.wrong_numbers(plan)]
     for number, setting in enumerate(plan.settings, 1):
         problems += _wrong_setting(plan, setting, number)
     problems += _wrong_places(plan)
     for number, setting in enumerate(plan.settings, 1):
-        named = {place_of(problem) for problem in problems}
-        problems += [what for what in _wrong_runs(plan, setting, number) if not _is_named(place_of(what), named)]
+        named = {problem.place for problem in problems}
+        problems += [what for what in _wrong_runs(plan, setting, number) if not _is_named(what.place, named)]
     return problems or [problem for setting in plan.settings for problem in _too_short(plan, setting)]
 
 
@@ -368,71 +375,81 @@ def _is_named(place: KeyPath, named: Collection[KeyPath]) -> bool:
     return place in named or place[1:] in named or place[1:] == ("nemesis", "lease_s")
 
 
-def _wrong_words(plan: CampaignPlan) -> list[str]:
+def _wrong_words(plan: CampaignPlan) -> list[Problem]:
     problems = []
     if not _NAME.fullmatch(plan.name) or plan.name in ("latest", "current"):
-        problems.append(f"name: {plan.name!r} is not a name of at most 40 letters, digits, '.', '_' and '-'")
+        problems.append(Problem("", "name", f"{plan.name!r} is not {_A_NAME}"))
     try:
-        seconds_of(plan.length, "length")
+        seconds_of(plan.length, "")
     except UsageError as error:
-        problems.append(str(error))
+        problems.append(Problem("", "length", str(error).lstrip()))
     if not plan.mixes:
-        problems.append("[mixes] there is none; all = [] is every kind of fault")
+        problems.append(Problem("mixes", "", "there is none; all = [] is every kind of fault"))
     for mix, kinds in plan.mixes.items():
-        problems += [f"[mixes] {mix}: there is no {k!r}{did_you_mean(k, KINDS)}" for k in kinds if k not in KINDS]
+        problems += [
+            Problem("mixes", mix, f"there is no {k!r}{did_you_mean(k, KINDS)}") for k in kinds if k not in KINDS
+        ]
     names = [setting.name for setting in plan.settings]
     problems += [
-        f"[settings {number}] name: another setting is named {name}, too"
+        Problem(f"settings {number}", "name", f"another setting is named {name}, too")
         for number, name in enumerate(names, 1)
         if name in names[: number - 1]
     ]
     if not names:
-        problems.append("[[settings]] there is none")
+        problems.append(Problem("", "", "[[settings]] there is none"))
     if plan.canary.bug not in bugs.names():
-        problems.append(f"[canary] bug: there is no {plan.canary.bug!r}{did_you_mean(plan.canary.bug, bugs.names())}")
+        problems.append(
+            Problem("canary", "bug", f"there is no {plan.canary.bug!r}{did_you_mean(plan.canary.bug, bugs.names())}")
+        )
     return problems
 
 
-def _wrong_setting(plan: CampaignPlan, setting: Setting, number: int) -> list[str]:
-    here, problems = f"[settings {number}]", checks.wrong_numbers(setting, f"settings {number}")
+def _wrong_setting(plan: CampaignPlan, setting: Setting, number: int) -> list[Problem]:
+    here = f"settings {number}"
+    problems = checks.wrong_numbers(setting, here)
     if not _NAME.fullmatch(setting.name):
-        problems.append(f"{here} name: {setting.name!r} is not a name of at most 40 letters, digits, '.', '_' and '-'")
+        problems.append(Problem(here, "name", f"{setting.name!r} is not {_A_NAME}"))
     if not setting.on or not setting.servers:
-        problems.append(f"{here} on and servers: at least one of each")
+        problems.append(Problem(here, "on and servers", "at least one of each"))
     if setting.expect not in (VALID, VIOLATION):
-        problems.append(f"{here} expect: {VALID!r} or {VIOLATION!r}, not {setting.expect!r}")
+        problems.append(Problem(here, "expect", f"{VALID!r} or {VIOLATION!r}, not {setting.expect!r}"))
     return [
         *problems,
-        *(f"{here} on: there is no {w!r}{did_you_mean(w, WORLDS)}" for w in setting.on if w not in WORLDS),
+        *(Problem(here, "on", f"there is no {w!r}{did_you_mean(w, WORLDS)}") for w in setting.on if w not in WORLDS),
         *(
-            f"{here} mixes: there is no {m!r}{did_you_mean(m, plan.mixes)}"
+            Problem(here, "mixes", f"there is no {m!r}{did_you_mean(m, plan.mixes)}")
             for m in setting.mixes
             if m not in plan.mixes
         ),
     ]
 
 
-def _wrong_places(plan: CampaignPlan) -> list[str]:
-    problems: list[str] = []
+def _wrong_places(plan: CampaignPlan) -> list[Problem]:
+    problems: list[Problem] = []
     seen: list[str] = []
     for ensemble in plan.hosts.ensembles:
         try:
             spec = spec_of(plan, ensemble)
         except UsageError as error:
-            problems.append(f"[hosts] ensembles: {error.what}. {error.remedy}".rstrip(". "))
+            problems.append(Problem("hosts", "ensembles", f"{error.what}. {error.remedy}".rstrip(". ")))
             continue
         if not spec.made:
-            problems += [f"[hosts] ensembles: {name} is in two of them" for name in spec.names if name in seen]
+            problems += [
+                Problem("hosts", "ensembles", f"{name} is in two of them") for name in spec.names if name in seen
+            ]
             seen += spec.names
         if not any(fits(plan, setting, ensemble) for setting in plan.settings):
-            problems.append(f"[hosts] ensembles: {ensemble!r} is too small for every setting that is for hosts")
-    problems += [f"[hosts] never: {name} is not one of the hosts" for name in plan.hosts.never if name not in seen]
-    wrong = wrong_addresses(plan.hosts.network, plan.hosts.addresses, seen)
-    problems += [f"[hosts] {what}" for what in wrong]
+            problems.append(
+                Problem("hosts", "ensembles", f"{ensemble!r} is too small for every setting that is for hosts")
+            )
+    problems += [
+        Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
+    ]
+    problems += wrong_addresses(plan.hosts.network, plan.hosts.addresses, seen)
     if not plan.hosts.ensembles and not plan.simulator.processes:
-        problems.append("[hosts] ensembles and [simulator] processes: there is no place to run anything")
+        problems.append(Problem("hosts", "ensembles and [simulator] processes", "there is no place to run anything"))
     if plan.simulator.processes and not any(SIMULATOR in setting.on for setting in plan.settings):
-        problems.append("[simulator] processes: no setting is for the simulator; set it to 0")
+        problems.append(Problem("simulator", "processes", "no setting is for the simulator; set it to 0"))
     return problems
 
 
@@ -441,7 +458,7 @@ def fits(plan: CampaignPlan, setting: Setting, ensemble: str) -> bool:
     return HOSTS in setting.on and any(servers <= capacity(plan, ensemble) for servers in setting.servers)
 
 
-def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[str]:
+def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[Problem]:
     """What is wrong with the plans of a setting's runs, as far as its mixes and places can be understood."""
     problems, places = [], []
     for ensemble in plan.hosts.ensembles:
@@ -451,30 +468,32 @@ def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[str]:
     if SIMULATOR in setting.on and plan.simulator.processes:
         places += [HostsPlan(lab=servers) for servers in setting.servers]
         if not registry.simulated(setting.system_name):
-            problems.append(f"[settings {number}] on: {setting.system_name} is not simulated; give on = ['hosts']")
+            problems.append(
+                Problem(f"settings {number}", "on", f"{setting.system_name} is not simulated; give on = ['hosts']")
+            )
     named = {mix: plan.mixes[mix] for mix in mixes_of(plan, setting) if mix in plan.mixes}
     known = {mix: kinds for mix, kinds in named.items() if all(kind in KINDS for kind in kinds)} or {"": ()}
     of_mixes = msgspec.structs.replace(plan, mixes=known)
     for hosts in places or [HostsPlan(lab=servers) for servers in setting.servers]:
         for mix in known:
             run = run_plan(of_mixes, hosts, setting, mix, 0, plan.name)
-            problems += [f"[settings {number}] {what}" for what in checks.problems(run)]
+            problems += [what._replace(within=f"settings {number}") for what in checks.problems(run)]
     return problems
 
 
-def _too_short(plan: CampaignPlan, setting: Setting) -> list[str]:
+def _too_short(plan: CampaignPlan, setting: Setting) -> list[Problem]:
     """A storm and two acts that could prove something need their time: the bound of `convergence` says how much."""
     problems = []
     if (run := _any_run(plan, setting)) is not None:
         try:
             scheduling.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {k.needs for k in KINDS.values()})
         except UsageError as error:
-            problems.append(f"[time] limit_s, for setting {setting.name}: {error.what}")
+            problems.append(Problem("time", f"limit_s, for setting {setting.name}", error.what))
     if SIMULATOR in setting.on and plan.simulator.processes:
         servers = min(setting.servers)
         settings = simulated(plan, setting, servers)
         try:
             drawn(0, servers, settings, Knobs(), run_value(0, servers, "", settings))
         except (ScheduleError, msgspec.ValidationError, ValueError) as error:
-            problems.append(f"[simulator] limit_s, for setting {setting.name}: {error}")
+            problems.append(Problem("simulator", f"limit_s, for setting {setting.name}", str(error)))
     return problems

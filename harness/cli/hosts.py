@@ -80,7 +80,7 @@ def check(
     plan = plan.replace(hosts=on_hosts(plan.hosts, spec))
     if ssh:
         plan = plan.replace(hosts=replace_fields(plan.hosts, ssh=ssh))
-    toml.refuse(plan_path or "", [what for what in checks.problems(plan) if what.startswith("[hosts]")])
+    toml.refuse(plan_path or "", [what for what in checks.problems(plan) if what.table == "hosts"])
     ports = plans.system_of(plan).profile().ports
     with registry.hosts_for(spec, _say) as up_hosts:
         reports, reach = check_together(up_hosts, plan.hosts, ports, accept_new=accept_new)

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import UsageError
+from harness import UnusableHosts
 from harness.hosts import consent, own_clock, reach, root
 from harness.hosts.check import HostReport, check_hosts
 from harness.hosts.outside import command
@@ -117,7 +117,7 @@ def _refuse_unusable(reports: Sequence[HostReport]) -> None:
     unusable = [(r.host, f) for r in reports for f in r.findings if f.level == "unusable"]
     if unusable:
         remedies = dict.fromkeys(finding.remedy for _, finding in unusable if finding.remedy)
-        raise UsageError(
-            "\n".join(f"hosts: {host}: {finding.what}" for host, finding in unusable),
+        raise UnusableHosts(
+            [f"{host}: {finding.what}" for host, finding in unusable],
             remedy="\n  ".join([*remedies, "`onethrone hosts check` shows everything."]),
         )

@@ -29,6 +29,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -39,6 +40,7 @@ from harness.hosts.ssh.process import RemoteProcess
 from harness.hosts.ssh.remote import Remote
 from harness.runs import signals
 from nemesis.injector.pace import Pace
+from nemesis.injector.relay import NO_INJECTOR
 
 LOG = logging.getLogger(__name__)
 
@@ -327,7 +329,10 @@ class Injector:
                 self._transmit(process, self.prepare({"do": "tail", "stream": stream, "path": path, "offset": offset}))
             for pending in waiting:
                 self._transmit(process, pending)
-        except BaseException:  # Ctrl-C, too: the channel is half open
+        except BaseException as error:  # Ctrl-C, too: the channel is half open
+            if type(error) is HostError and not process.alive:
+                with suppress(HostError):
+                    error.status = process.wait(HEARTBEAT_S)
             process.close()
             with self._lock:  # they are of this channel alone
                 self._pending.pop(ping.number, None)
@@ -384,7 +389,7 @@ class Injector:
             except HostError as error:
                 LOG.warning("%s", error)
                 silent = isinstance(error, DeadlinePassed)
-                if time.monotonic() > until or "there is no injector" in str(error):
+                if time.monotonic() > until or error.status == NO_INJECTOR:
                     self.give_up(error.what)
                     return False
                 self._closing.wait(pause_s)

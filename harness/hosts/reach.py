@@ -34,7 +34,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from harness import HostError, UsageError
+from harness import HostError, UnusableHosts, UsageError
 from harness.hosts import reach_on_host
 from harness.hosts.provision.base import Hosts
 from harness.hosts.ssh.config import ask
@@ -56,7 +56,6 @@ SHOWN_MAX = 40
 """Maximum number of problems that are listed."""
 
 ANY = "0.0.0.0"
-ANSWERED = "answered"
 
 NAME_THEM = (
     "Name the addresses by which the hosts reach each other in a plan: "
@@ -88,8 +87,7 @@ class Reach:
     def refuse(self) -> None:
         """Raises UsageError with every problem, one a line, if there is one."""
         if self.problems:
-            shown = [f"hosts: {sentence}" for sentence in self.shown()]
-            raise UsageError("\n".join(shown), remedy="\n  ".join(self.remedies))
+            raise UnusableHosts(self.shown(), remedy="\n  ".join(self.remedies))
 
     @property
     def remedies(self) -> list[str]:
@@ -304,15 +302,18 @@ class _Trial:
         of_token = {token: name for name, token in self._tokens.items()}
         for name, said in self._ask(self._reach_s, questions).items():
             failed: dict[tuple[str, str], dict[str, list[ServerPort]]] = {}
+            taken: set[tuple[str, str]] = set()  # where somebody else answered
             for spot, (token, error) in zip(asked[name], said["reach"], strict=True):
                 if token == self._tokens[spot.host]:
                     continue
+                if token:
+                    taken.add((spot.host, spot.address))
                 who = of_token.get(token, "something else")
-                why = f"{who}{' itself' if who == name else ''} {ANSWERED}" if token else error
+                why = f"{who}{' itself' if who == name else ''} answered" if token else error
                 failed.setdefault((spot.host, spot.address), {}).setdefault(why, []).append(spot.port)
             for (host, address), reasons in failed.items():
                 words = ", ".join(f"{_words(ports)}: {why}" for why, ports in reasons.items())
-                remedy = NAME_THEM if any(why.endswith(ANSWERED) for why in reasons) else OPEN_THEM
+                remedy = NAME_THEM if (host, address) in taken else OPEN_THEM
                 sentence = f"{name} cannot reach {host} at {address} {words}"
                 self.against[host][address].append(ReachProblem(sentence, host, remedy))
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from harness import HostError, UsageError
+from harness import HostError, UnusableHosts
 from harness.hosts import running_on_host
 from harness.hosts.ssh.remote import Remote
 from harness.plan.attach import AttachPlan
@@ -45,8 +45,8 @@ def find(remotes: Mapping[str, Remote], privilege: Mapping[str, str], attach: At
         return _find(remotes[host], privilege[host], attach)
 
     found = dict(zip(remotes, signals.on_all(look, remotes), strict=True))
-    if problems := [f"hosts: {host}: {why}" for host, why in found.items() if isinstance(why, str)]:
-        raise UsageError("\n".join(problems), remedy="See [attach] in the plan.")
+    if problems := [f"{host}: {why}" for host, why in found.items() if isinstance(why, str)]:
+        raise UnusableHosts(problems, remedy="See [attach] in the plan.")
     return {host: server for host, server in found.items() if isinstance(server, RunningServer)}
 
 

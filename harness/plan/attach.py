@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import msgspec
 
+from harness.plan.lines import Problem
+
 
 class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The servers that a run finds on its hosts, instead of starting its own.  {host} stands for the host's name."""
@@ -30,16 +32,16 @@ class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return self != AttachPlan()
 
 
-def wrong(attach: AttachPlan) -> list[str]:
-    """What is wrong with the table; each begins with its key."""
+def wrong(attach: AttachPlan) -> list[Problem]:
+    """What is wrong with the table."""
     ways = [key for key in ("unit", "container", "pid_file") if getattr(attach, key)]
     if not attach.wanted:
         return []
     if len(ways) != 1:
-        return ["unit, container, pid_file: give one of them"]
-    found = [f"{key}: begins with '-'" for key in ways if getattr(attach, key).startswith("-")]
+        return [Problem("attach", "unit, container, pid_file", "give one of them")]
+    found = [Problem("attach", key, "begins with '-'") for key in ways if getattr(attach, key).startswith("-")]
     if attach.pid_file and not attach.log:
-        found.append("log: is missing, and a pid file does not say where it is")
+        found.append(Problem("attach", "log", "is missing, and a pid file does not say where it is"))
     if attach.start and not attach.pid_file:
-        found.append(f"start: is for a pid_file; {ways[0]} says itself how it is started")
+        found.append(Problem("attach", "start", f"is for a pid_file; {ways[0]} says itself how it is started"))
     return found

@@ -18,6 +18,7 @@ from harness import UsageError
 from harness.hosts import own_clock
 from harness.plan import attach
 from harness.plan.hosts import wrong_addresses
+from harness.plan.lines import Problem
 from harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from harness.plan.toml import did_you_mean, hints_of, refuse, without_none
 from harness.systems import registry
@@ -44,45 +45,46 @@ def check(plan: Plan, where: Path | str) -> Plan:
     return plan
 
 
-def problems(plan: Plan) -> list[str]:
-    """Everything that is wrong with a plan; each begins with the table and the key."""
+def problems(plan: Plan) -> list[Problem]:
+    """Everything that is wrong with a plan."""
     ensemble = plan.ensemble
     found = [*_wrong_places(plan), *wrong_numbers(plan), *_wrong_text(plan)]
     found += [
-        f"[nemesis] kinds: there is no {kind!r}{did_you_mean(kind, KINDS)}"
+        Problem("nemesis", "kinds", f"there is no {kind!r}{did_you_mean(kind, KINDS)}")
         for kind in plan.nemesis.kinds
         if kind not in KINDS
     ]
-    found += [f"[nemesis] kinds: {what}" for what in _wrong_together(plan)]
+    found += [Problem("nemesis", "kinds", what) for what in _wrong_together(plan)]
     try:
         names = host_names(plan)
     except UsageError as error:
-        found.append(f"[hosts] {error.what}. {error.remedy}".rstrip(". "))
+        found.append(Problem("hosts", "", f"{error.what}. {error.remedy}".rstrip(". ")))
         plan = plan.replace(hosts=HostsPlan(lab=MIN_PARTICIPANTS))  # for what does not depend on the hosts
     else:
-        found += [f"[hosts] {what}" for what in wrong_addresses(plan.hosts.network, plan.hosts.addresses, names)]
+        found += wrong_addresses(plan.hosts.network, plan.hosts.addresses, names)
         strangers = [host for host in plan.hosts.systems if host not in names]
-        found += [f"[hosts] systems: {host} is not one of the hosts" for host in strangers]
+        found += [Problem("hosts", "systems", f"{host} is not one of the hosts") for host in strangers]
         strangers = [host for host in plan.nemesis.never if host not in names]
-        found += [f"[nemesis] never: {host} is not one of the hosts" for host in strangers]
+        found += [Problem("nemesis", "never", f"{host} is not one of the hosts") for host in strangers]
         found += [
-            f"[ensemble] {key}: {what}" if key else what
+            Problem("ensemble" if key else "", key, what)
             for key, what in wrong_voters(names, ensemble.observers, ensemble.groups, ensemble.weights)
         ]
     found += _wrong_attach(plan)
     try:
         system = system_of(plan)
     except UsageError as error:
-        return [*found, f"{'[hosts] systems' if plan.hosts.systems else 'system'}: {error}"]
+        table, key = ("hosts", "systems") if plan.hosts.systems else ("", "system")
+        return [*found, Problem(table, key, str(error))]
     return [*found, *_wrong_settings(plan), *_wrong_for(system, plan)]
 
 
-def _wrong_text(plan: Plan) -> Iterator[str]:
+def _wrong_text(plan: Plan) -> Iterator[Problem]:
     """An option may hold bytes that the plan's file cannot."""
     try:
         msgspec.json.encode(plan, enc_hook=str)
     except UnicodeEncodeError as error:
-        yield f"{error.object!r} is not text in UTF-8"
+        yield Problem("", "", f"{error.object!r} is not text in UTF-8")
 
 
 def _wrong_together(plan: Plan) -> Iterator[str]:
@@ -97,37 +99,38 @@ def _wrong_together(plan: Plan) -> Iterator[str]:
                 yield f"{kind}: {own_clock.NOT_ALLOWED}"
 
 
-def _wrong_attach(plan: Plan) -> list[str]:
+def _wrong_attach(plan: Plan) -> list[Problem]:
     """What is wrong with servers that run already, and what cannot be asked of them."""
-    found = [f"[attach] {what}" for what in attach.wrong(plan.attach)]
+    found = attach.wrong(plan.attach)
     if plan.attach.wanted:
         if plan.hosts.make or plan.hosts.lab:
-            found.append("[attach] hosts that are made for a run have no servers yet; name hosts that exist")
+            found.append(
+                Problem("attach", "", "hosts that are made for a run have no servers yet; name hosts that exist")
+            )
         found += [
-            f"[ensemble] {key}: leave it out, as [attach] takes servers as they are"
+            Problem("ensemble", key, "leave it out, as [attach] takes servers as they are")
             for key in plan.ensemble.__struct_fields__
             if getattr(plan.ensemble, key)
         ]
         if plan.hosts.systems:
-            found.append("[hosts] systems: leave it out, as [attach] takes servers of one system")
+            found.append(Problem("hosts", "systems", "leave it out, as [attach] takes servers of one system"))
         if not issubclass(registry.load(plan.system), Attachable):
-            found.append(f"[attach] {plan.system} cannot be attached; a system in a TOML file can")
+            found.append(Problem("attach", "", f"{plan.system} cannot be attached; a system in a TOML file can"))
     return found
 
 
 # ---- numbers ---------------------------------------------------------------------------------------------------------
 
 
-def wrong_numbers(table: msgspec.Struct, at: str = "") -> list[str]:
+def wrong_numbers(table: msgspec.Struct, at: str = "") -> list[Problem]:
     """Every number of a table, and of the tables in it, that is out of the range that its type gives."""
     found = []
     for key, hint in hints_of(type(table), ranges=True).items():
         value = getattr(table, key)
-        here = f"[{at}] {key}" if at else key
         if isinstance(value, msgspec.Struct) and hint is type(value):
             found += wrong_numbers(value, f"{at}.{key}" if at else key)
         elif value is not None:
-            found += [f"{here}: {why}" for why in _out_of_range(value, without_none(hint))]
+            found += [Problem(at, key, why) for why in _out_of_range(value, without_none(hint))]
     return found
 
 
@@ -161,12 +164,16 @@ def _range(meta: msgspec.Meta) -> str:
 # ---- hosts, voters ---------------------------------------------------------------------------------------------------
 
 
-def _wrong_places(plan: Plan) -> list[str]:
+def _wrong_places(plan: Plan) -> list[Problem]:
     found, directory = [], plan.hosts.directory
     if not _DIRECTORY.fullmatch(directory) or ".." in directory:
-        found.append(f"[hosts] directory: an absolute path of letters, digits, '.', '_', '-', not {directory!r}")
+        found.append(
+            Problem("hosts", "directory", f"an absolute path of letters, digits, '.', '_', '-', not {directory!r}")
+        )
     if len(directory) + len(plan.name) > MAX_PATH:
-        found.append(f"name and [hosts] directory: at most {MAX_PATH} characters together; take a shorter name")
+        found.append(
+            Problem("", "name", f"at most {MAX_PATH} characters together with [hosts] directory; take a shorter name")
+        )
     return found
 
 
@@ -208,25 +215,25 @@ def _named(server: str | int) -> str:
 # ---- the system ------------------------------------------------------------------------------------------------------
 
 
-def _wrong_settings(plan: Plan) -> list[str]:
+def _wrong_settings(plan: Plan) -> list[Problem]:
     settings, at = plan.system_settings, f"system.{plan.system}"
     if settings is None:
         return []
     found = wrong_numbers(settings, at)
-    return found + [f"[{at}] {what}" for what in (settings.problems() if isinstance(settings, Checked) else ())]
+    return found + [Problem(at, "", what) for what in (settings.problems() if isinstance(settings, Checked) else ())]
 
 
-def _wrong_for(system: System, plan: Plan) -> list[str]:
+def _wrong_for(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
     found, profile, bug = [], system.profile(), plan.ensemble.bug
     if plan.ensemble.observers and not profile.observers:
-        found.append(f"[ensemble] observers: {profile.name} has none")
+        found.append(Problem("ensemble", "observers", f"{profile.name} has none"))
     if plan.ensemble.groups and not profile.groups:
-        found.append(f"[ensemble] groups: {profile.name} counts majorities only")
+        found.append(Problem("ensemble", "groups", f"{profile.name} counts majorities only"))
     refused = {kind: why for host in host_names(plan) for kind, why in system.cannot(host).items()}
-    found += [f"[nemesis] kinds: {kind}: {refused[kind]}" for kind in plan.nemesis.kinds if kind in refused]
+    found += [Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused]
     if bug and not profile.bugs:
-        found.append(f"[ensemble] bug: no bug can be planted in {profile.name}, so not {bug} either")
+        found.append(Problem("ensemble", "bug", f"no bug can be planted in {profile.name}, so not {bug} either"))
     elif bug and bug not in profile.bugs:
-        found.append(f"[ensemble] bug: there is no {bug!r}{did_you_mean(bug, profile.bugs)}")
+        found.append(Problem("ensemble", "bug", f"there is no {bug!r}{did_you_mean(bug, profile.bugs)}"))
     return found

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from harness.plan import checks, toml
-from harness.plan.lines import KeyPath, place_of
+from harness.plan.lines import KeyPath, Problem
 from harness.plan.schema import Plan
 from harness.systems import registry
 
@@ -22,12 +22,12 @@ def load(path: Path) -> Plan:
     A plan of which every key could be read is not checked yet (`harness.plan.checks`): options of the command line may
     still change it.
     """
-    problems: list[str] = []
+    problems: list[Problem] = []
     document = toml.read(path)
     plan = toml.decode(document, Plan, problems)
     if problems:
         found = independent(problems, checks.problems(plan))
-        toml.refuse(path, [*problems, *(what for what in found if "hosts" in document or place_of(what) != ("hosts",))])
+        toml.refuse(path, [*problems, *(what for what in found if "hosts" in document or what.place != ("hosts",))])
     here = path.resolve().parent
 
     def beside(value: str) -> str:
@@ -52,15 +52,14 @@ def save(plan: Plan, path: Path) -> None:
     path.write_text(plan.to_toml(), encoding="utf-8")
 
 
-def independent(unreadable: Iterable[str], found: Iterable[str]) -> Iterator[str]:
+def independent(unreadable: Iterable[Problem], found: Iterable[Problem]) -> Iterator[Problem]:
     """Those of the problems `found` that do not merely follow from keys that could not be read.
 
     Such a key counts as not given, so a check may miss it: without a readable `[hosts] names` there are no hosts.
     """
-    spoiled = [place_of(problem) for problem in unreadable]
+    spoiled = [problem.place for problem in unreadable]
     for problem in found:
-        place = place_of(problem)
-        if not any(_follows(place, key) for key in spoiled):
+        if not any(_follows(problem.place, key) for key in spoiled):
             yield problem
 
 

@@ -26,6 +26,7 @@ from harness import UsageError
 from harness.hosts.provision import registry
 from harness.hosts.provision.base import HOSTS_MAX, HostSpec
 from harness.hosts.ssh import SshTransport
+from harness.plan.lines import Problem
 
 STATE_DIRECTORY = "/var/lib/onethrone"
 SIMULATED_MAX = 99
@@ -60,20 +61,20 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """By host, the system of its server, where that is not the plan's `system`."""
 
 
-def wrong_addresses(network: str, addresses: Mapping[str, str], names: Collection[str]) -> Iterator[str]:
-    """What is wrong with the keys `network` and `addresses` for hosts of these names; each begins with its key."""
+def wrong_addresses(network: str, addresses: Mapping[str, str], names: Collection[str]) -> Iterator[Problem]:
+    """What is wrong with the keys `network` and `addresses` for hosts of these names."""
     try:
         if network:
             ipaddress.ip_network(network, strict=False)
     except ValueError:
-        yield f"network: {network!r} is not a network; write it as in '10.99.0.0/24'"
+        yield Problem("hosts", "network", f"{network!r} is not a network; write it as in '10.99.0.0/24'")
     for name, address in addresses.items():
         try:
             ipaddress.ip_address(address)
         except ValueError:
-            yield f"addresses: {name}: {address!r} is not an IP address"
+            yield Problem("hosts", "addresses", f"{name}: {address!r} is not an IP address")
         if name not in names:
-            yield f"addresses: {name} is not one of the hosts"
+            yield Problem("hosts", "addresses", f"{name} is not one of the hosts")
 
 
 def host_spec(hosts: HostsPlan) -> HostSpec:

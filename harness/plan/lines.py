@@ -1,19 +1,19 @@
-"""On which line of a plan's file a key stands: the TOML parser does not say.
+"""A problem of a plan, and the line of the plan's file that it is about: the TOML parser does not say.
 
-A problem names its place as people do: `[time] limit_s: ...`, `seed: ...`, `[settings 2] [ensemble] bug: ...`.  The
-file is scanned for the headers of tables and for keys; the second `[[settings]]` is "settings 2".  A key in an inline
-table, or one that is missing, has the line of its table.  What cannot be found has no line.
+The file is scanned for the headers of tables and for keys; the second `[[settings]]` is "settings 2".  A key in an
+inline table, or one that is missing, has the line of its table.  What cannot be found has no line.
 
-    >>> line_of('seed = 1\\n[time]\\nlimit_s = -3\\n', "[time] limit_s: above 0, not -3")
-    3
+    >>> problem = Problem("time", "limit_s", "above 0, not -3")
+    >>> str(problem), line_of('seed = 1\\n[time]\\nlimit_s = -3\\n', problem.place)
+    ('[time] limit_s: above 0, not -3', 3)
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from typing import NamedTuple
 
-_PLACE = re.compile(r"\s*\[([^\[\]]+)\]|\s*([\w-]+)(?=:| ')|\s*([\w-]+)(?= and \[)")
 _HEADER = re.compile(r"\s*(\[\[|\[)\s*([^\[\]]+?)\s*\]")
 _KEY = re.compile(r"""\s*((?:[\w-]+|"[^"]*"|'[^']*')(?:\s*\.\s*(?:[\w-]+|"[^"]*"|'[^']*'))*)\s*=\s*(.*)""")
 _QUOTES = ('"""', "'''")
@@ -22,25 +22,29 @@ KeyPath = tuple[str, ...]
 """The names of the tables, outermost first, and the key at the end."""
 
 
-def place_of(problem: str) -> KeyPath:
-    """The place that a problem names; empty where it names none."""
-    names: list[str] = []
-    at = 0
-    while match := _PLACE.match(problem, at):
-        table, *keys = match.groups()
-        if table is None:
-            return (*names, next(key for key in keys if key))
-        names += table.split(".")
-        at = match.end()
-    return tuple(names)
+class Problem(NamedTuple):
+    """What is wrong with a key of a table.  An empty `table` is the top level; an empty `key` is the whole table."""
+
+    table: str
+    key: str
+    what: str
+    within: str = ""
+    """The setting of a campaign whose runs have this problem, such as "settings 2"."""
+
+    @property
+    def place(self) -> KeyPath:
+        return tuple(name for name in (self.within, *self.table.split("."), self.key) if name)
+
+    def __str__(self) -> str:
+        tables = [f"[{table}]" for table in (self.within, self.table) if table]
+        return " ".join([*tables, *([f"{self.key}:"] if self.key else []), self.what])
 
 
-def line_of(text: str, problem: str) -> int | None:
-    """The line, from 1 on, of the key or the table that a problem is about; None: not found."""
+def line_of(text: str, place: KeyPath) -> int | None:
+    """The line, from 1 on, of a key or a table; None: not found."""
     lines: dict[KeyPath, int] = {}
-    for place, line in _places(text):
-        lines.setdefault(place, line)
-    place = place_of(problem)
+    for each, line in _places(text):
+        lines.setdefault(each, line)
     while place:
         if place in lines:
             return lines[place]

@@ -8,6 +8,7 @@ import msgspec
 
 from harness import UsageError
 from harness.plan import toml
+from harness.plan.lines import Problem
 from harness.plan.schema import Plan
 from harness.systems import notation, registry
 
@@ -19,9 +20,9 @@ def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> 
         table = notation.settings_table(changes)
     except UsageError as error:
         raise UsageError(error.what, where=option) from None
-    problems: list[str] = []
+    problems: list[Problem] = []
     given = toml.decode(table, settings, problems)
-    toml.refuse("", [f"{option} {problem}" for problem in problems])
+    toml.refuse("", [Problem("", "", f"{option} {problem}") for problem in problems])
     if not table:
         return plan
     before = plan.system_settings or settings()

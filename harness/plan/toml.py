@@ -19,7 +19,7 @@ import difflib
 import os
 import re
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
@@ -29,7 +29,7 @@ import tomli_w
 
 from harness import UsageError
 from harness.plan import durations
-from harness.plan.lines import line_of
+from harness.plan.lines import Problem, line_of
 from harness.results import files
 from harness.systems import notation, registry
 
@@ -85,14 +85,14 @@ def _is_file(system: str, folder: Path) -> bool:
     return notation.is_file(system) or (system.endswith(notation.FILE) and os.path.isfile(folder / system))
 
 
-def refuse(path: Path | str, problems: list[str]) -> None:
+def refuse(path: Path | str, problems: Sequence[Problem]) -> None:
     """Raises UsageError with the problems of a file (or of a command; "" names none), if there are any.
 
     Each has a line of its own, in the order of the file.
     """
     if problems:
         text = _text(path) if isinstance(path, Path) else ""
-        lines = {problem: line_of(text, problem) for problem in problems}
+        lines = {problem: line_of(text, problem.place) for problem in problems}
         order = sorted(lines, key=lambda problem: lines[problem] or len(text))
         raise UsageError("\n".join(f"{_where(path, lines[problem])}{problem}" for problem in order))
 
@@ -115,7 +115,7 @@ def hints_of(kind: type, *, ranges: bool = False) -> Mapping[str, Any]:
     return get_type_hints(kind, include_extras=ranges)
 
 
-def decode(document: dict[str, Any], kind: type[Table], problems: list[str], at: str = "") -> Table:
+def decode(document: dict[str, Any], kind: type[Table], problems: list[Problem], at: str = "") -> Table:
     """A table of a document as `kind`.  `problems` says of each key what is wrong; such a key has its default.
 
     `at` is the name of the table.  A key whose type is a table, or a list of them, is decoded in the same way.
@@ -128,12 +128,11 @@ def decode(document: dict[str, Any], kind: type[Table], problems: list[str], at:
     return kind(**parts)
 
 
-def _parts(document: dict[str, Any], hints: Mapping[str, Any], problems: list[str], at: str) -> dict[str, Any]:
+def _parts(document: dict[str, Any], hints: Mapping[str, Any], problems: list[Problem], at: str) -> dict[str, Any]:
     parts: dict[str, Any] = {}
     for key, value in document.items():
-        here = f"[{at}] {key}" if at else key
         if key not in hints:
-            problems.append(f"{here}: there is no such key{_belongs(key, hints) or did_you_mean(key, hints)}")
+            problems.append(Problem(at, key, f"there is no such key{_belongs(key, hints) or did_you_mean(key, hints)}"))
             continue
         hint = hints[key]
         within = f"{at}.{key}" if at else key
@@ -147,7 +146,7 @@ def _parts(document: dict[str, Any], hints: Mapping[str, Any], problems: list[st
             try:
                 parts[key] = _value(key, value, hint)
             except ValueError as error:
-                problems.append(f"{here}: {error}")
+                problems.append(Problem(at, key, str(error)))
     return parts
 
 
@@ -173,25 +172,25 @@ def _is_huge(value: Any) -> bool:
     return isinstance(value, int) and abs(value) >= 10**100
 
 
-def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list[str], at: str) -> dict[str, Any]:
+def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list[Problem], at: str) -> dict[str, Any]:
     """The parts of a table that names a system: `system`, its settings, and the rest."""
     del hints[SETTINGS], hints[SYSTEM]
     rest = {key: value for key, value in document.items() if key not in (SYSTEM, ENSEMBLE)}
     parts = _parts(rest, hints | {SYSTEM: str}, problems, at)
     prefix = f"{at}." if at else ""
-    name, table = _named(document.get(SYSTEM, registry.DEFAULT), f"[{at}] {SYSTEM}" if at else SYSTEM, problems)
+    name, table = _named(document.get(SYSTEM, registry.DEFAULT), at, problems)
     settings: type[msgspec.Struct] | None = None
     try:
         if name:
             name, table = _expand(name, table, parts, hints)
         settings = registry.load(name).Settings if name else None
     except UsageError as error:
-        problems.append(f"{f'[{at}] ' if at else ''}{SYSTEM}: {error}")
+        problems.append(Problem(at, SYSTEM, str(error)))
     of_settings = hints_of(settings) if settings is not None else {}
     of_ensemble = hints_of(hints[ENSEMBLE])
     ensemble = document.get(ENSEMBLE, {})
     if not isinstance(ensemble, dict):
-        problems.append(f"{f'[{at}] ' if at else ''}{ENSEMBLE}: needs a table, not {_given(ensemble)}")
+        problems.append(Problem(at, ENSEMBLE, f"needs a table, not {_given(ensemble)}"))
         ensemble = {}
     if name and settings is None:  # which keys there are is not known
         ensemble = {key: value for key, value in ensemble.items() if key in of_ensemble}
@@ -199,7 +198,9 @@ def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list
     mixed = _parts(ensemble, {**of_settings, **of_ensemble}, problems, f"{prefix}{ENSEMBLE}")
     own = _parts(table, of_settings, problems, f"{prefix}{SYSTEM}.{name}")
     twice = [key for key in own if key in mixed]
-    problems += [f"[{prefix}{ENSEMBLE}] {key}: stands in [{prefix}{SYSTEM}.{name}], too; leave it out" for key in twice]
+    problems += [
+        Problem(prefix + ENSEMBLE, key, f"stands in [{prefix}{SYSTEM}.{name}], too; leave it out") for key in twice
+    ]
     own |= {key: value for key, value in mixed.items() if key not in of_ensemble}
     if settings is not None:
         parts[SYSTEM] = name
@@ -232,7 +233,7 @@ def _expand(
     return name, table | inline
 
 
-def _named(value: Any, here: str, problems: list[str]) -> tuple[str, dict[str, Any]]:
+def _named(value: Any, at: str, problems: list[Problem]) -> tuple[str, dict[str, Any]]:
     """The name of the system, and the table of its settings; "" where it is not named."""
     if isinstance(value, str):
         return value, {}
@@ -240,7 +241,8 @@ def _named(value: Any, here: str, problems: list[str]) -> tuple[str, dict[str, A
         ((name, table),) = value.items()
         if isinstance(table, dict):
             return name, table
-    problems.append(f'{here}: name one system, as in {SYSTEM} = "{registry.DEFAULT}" or [{SYSTEM}.{registry.DEFAULT}]')
+    example = f'{SYSTEM} = "{registry.DEFAULT}" or [{SYSTEM}.{registry.DEFAULT}]'
+    problems.append(Problem(at, SYSTEM, f"name one system, as in {example}"))
     return "", {}
 
 

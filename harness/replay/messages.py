@@ -139,13 +139,14 @@ def exchange(run: Path) -> Exchange:
     size = sum((run / host / JOURNAL).stat().st_size for host in hosts)
     if size > JOURNALS_BYTES_MAX:
         raise UsageError(
-            f"{run}: the journals have {size // 1_000_000} MB, too many to be repeated for their messages",
+            f"the journals have {size // 1_000_000} MB, too many to be repeated for their messages",
+            where=str(run),
             remedy=f"The limit is {JOURNALS_BYTES_MAX // 1_000_000} MB. "
             "To read one journal of any size, use onethrone replay RUN --server HOST.",
         )
     history, ensemble, states, complete, _ = recorded(run)
     if history is None:
-        raise UsageError(f"{run}: there is no history, so the messages have no times")
+        raise UsageError("there is no history, so the messages have no times", where=str(run))
     found = Exchange(hosts)
     names = {about.get("sid", -1): host for host, about in ensemble.items()}
     said: dict[tuple[str, str, str], int] = {}

@@ -148,12 +148,12 @@ class _Entries(Iterator[Entry]):
         files.open_file(self._path).close()  # what reads a journal would wait for a pipe
         for line, entry in enumerate(journal.read(str(self._path), note), 1):
             if entry.now.bit_length() > 63:
-                raise JournalError(f"{self._path}:{line}: its time is beyond that of any clock")
+                raise JournalError("its time is beyond that of any clock", f"{self._path}:{line}")
             if isinstance(entry, Start):
                 try:  # text that is multiplied to nanoseconds takes gigabytes
                     msgspec.convert(asdict(entry.config), Config)
                 except (msgspec.ValidationError, RecursionError):
-                    raise JournalError(f"{self._path}:{line}: {WRONG_FIELD}") from None
+                    raise JournalError(WRONG_FIELD, f"{self._path}:{line}") from None
             yield entry
 
     def _advance(self) -> None:
@@ -255,8 +255,7 @@ def moments(
         except StopIteration:
             return
         except JournalError as error:
-            where = f"{path}:"
-            raise error if str(error).startswith(where) else JournalError(f"{where}{entries.line}: {error}") from None
+            raise error if error.where else JournalError(str(error), f"{path}:{entries.line}") from None
         if isinstance(entry, Start) or names is None:
             names = describe.Names(begun[-1])
         names.learn()

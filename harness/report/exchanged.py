@@ -56,7 +56,7 @@ def exchanged(folder: Path | None, hosts: list[str], violations: list[Span]) -> 
     try:
         found = exchange(folder)
     except (UsageError, OSError) as error:
-        return Exchanged(columns(Exchange([]), hosts, []) | {"why": visible(_plainly(str(error), folder))}, [], None)
+        return Exchanged(columns(Exchange([]), hosts, []) | {"why": visible(_plainly(error))}, [], None)
     notes = [f"Messages: {note}." for note in found.notes]
     chosen = _chosen(found, violations)
     if len(chosen) < len(found):
@@ -106,9 +106,9 @@ def undelivered(found: Exchange, span: Span, who: Collection[str] = ()) -> dict[
     }
 
 
-def _plainly(error: str, folder: Path) -> str:
+def _plainly(error: UsageError | OSError) -> str:
     """Without the folder's path, which means nothing in another place."""
-    text = error.replace(f"{folder}: ", "").replace("\n  ", ". ")
+    text = ". ".join(filter(None, (error.what, error.remedy))) if isinstance(error, UsageError) else str(error)
     return text[:1].upper() + text[1:]
 
 

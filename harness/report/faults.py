@@ -12,6 +12,7 @@ from typing import Any
 from checker.history import Op
 from harness.report.columns import compact, mapping, stat, texts, visible
 from nemesis.faults import KINDS
+from nemesis.targets import WORDS
 from nemesis.wording import after_event, listed
 
 _KNOWN = {
@@ -151,8 +152,7 @@ class Faults:
         shape, reason = value.get("shape"), value.get("reason")
         fault.aim = " ".join(
             [*([str(shape)] if isinstance(shape, str) else []), *(["of", *targets] if targets else [])]
-            + ([f"({_chosen(reason)})"] if isinstance(reason, str) and reason else [])
-        )
+        ) + (_chosen(reason) if isinstance(reason, str) and reason else "")
         params = {k: v for k, v in value.items() if k not in _KNOWN and k not in ("targets", "shape", "reason")}
         fault.params = ", ".join(" ".join(stat(k, v)) for k, v in params.items() if v is not None)
         fault.evidence = _by_host(value.get("evidence")) or fault.evidence
@@ -185,9 +185,8 @@ class Faults:
 
 
 def _chosen(reason: str) -> str:
-    """Why the targets were chosen.  The history has `leader`, or `leader (why it hit another server)`."""
-    word, _, why_not = reason.partition(" (")
-    return f'aimed at "{word}", but {why_not.removesuffix(")")}' if why_not else word
+    """Why the targets were chosen: the word that the fault was aimed by, or a phrase if that word fitted nobody."""
+    return f" ({reason})" if reason in WORDS else f", aimed at {reason}"
 
 
 def _by_host(evidence: Any) -> list[tuple[str, str]]:

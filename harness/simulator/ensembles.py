@@ -9,6 +9,7 @@ from harness import UsageError
 from harness.plan import schema as plans
 from harness.plan import toml
 from harness.plan.checks import wrong_voters
+from harness.plan.lines import Problem
 from harness.simulator.clock import SECOND
 from harness.simulator.knobs import Branch
 from harness.simulator.simulated_run import SimulatorSettings
@@ -50,7 +51,7 @@ def check(servers: int, settings: SimulatorSettings) -> None:
     sids = range(1, servers + 1)
     observers = sids[servers - settings.observers :]
     found = wrong_voters(sids, observers, settings.groups, settings.weights)
-    toml.refuse("", [f"--{key}: {what}" if key else what for key, what in found])
+    toml.refuse("", [Problem("", key and f"--{key}", what) for key, what in found])
 
 
 def of_plan(plan: plans.Plan) -> SimulatorSettings:

@@ -43,8 +43,7 @@ def main(arguments: Optional[List[str]] = None) -> int:
     except OSError as error:
         return _fail("--dir: %s: %s" % (folder, error.strerror), WRONG_USAGE)
     if options.command == "attach":
-        why = relay.relay(os.path.join(folder, "socket"))
-        return _fail(why, FAILED) if why else 0
+        return attach(os.path.join(folder, "socket"))
     # Only now: while a relay starts, the lease runs, and a slow host takes seconds to import the rest.
     from nemesis.injector import abilities, guardian, leftovers
 
@@ -60,6 +59,15 @@ def main(arguments: Optional[List[str]] = None) -> int:
             return _fail(str(error), FAILED)
         return 0
     return serve(folder, options.lease)
+
+
+def attach(path: str) -> int:
+    """Relays between our standard streams and the resident that listens at `path`, until either ends."""
+    try:
+        why = relay.relay(path)
+    except OSError as error:
+        return _fail("there is no injector at %s: %s" % (path, error.strerror), relay.NO_INJECTOR)
+    return _fail(why, FAILED) if why else 0
 
 
 def serve(folder: str, lease_s: float) -> int:

@@ -7,18 +7,18 @@ import os
 import select
 import socket
 
+NO_INJECTOR = 254
+"""The exit code of a relay whose folder has no injector: to try again is of no use."""
+
 
 def relay(path: str) -> str:
-    """Returns why it ended."""
+    """Returns why it ended.  Raises OSError if no injector listens at `path`."""
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    sock.connect(path)
     try:
-        sock.connect(path)
-    except OSError as error:
-        return "there is no injector at %s: %s" % (path, error.strerror)
-    sock.sendall(json.dumps({"attach": os.environ.get("SSH_CONNECTION", "")}).encode() + b"\n")
-    while True:
-        ready, _, _ = select.select([0, sock.fileno()], [], [])
-        try:
+        sock.sendall(json.dumps({"attach": os.environ.get("SSH_CONNECTION", "")}).encode() + b"\n")
+        while True:
+            ready, _, _ = select.select([0, sock.fileno()], [], [])
             if sock.fileno() in ready:
                 data = sock.recv(1 << 16)
                 if not data:
@@ -29,8 +29,8 @@ def relay(path: str) -> str:
                 if not data:
                     return ""
                 sock.sendall(data)
-        except OSError as error:
-            return "the connection broke: %s" % error
+    except OSError as error:
+        return "the connection broke: %s" % error
 
 
 def _write(descriptor: int, data: bytes) -> None:

@@ -46,7 +46,11 @@ _CRC_END = len('{"crc":"01234567",')
 
 
 class JournalError(Exception):
-    """The journal is not what was written, or does not repeat: which file and line, and what is wrong."""
+    """The journal is not what was written, or does not repeat: what is wrong, and `where` (file and line) if known."""
+
+    def __init__(self, what: str, where: str = "") -> None:
+        super().__init__("%s: %s" % (where, what) if where else what)
+        self.where = where
 
 
 class Start(NamedTuple):
@@ -203,11 +207,11 @@ def read(path: str, note: Callable[[str], None] = lambda text: None) -> Iterator
             text = line[_CRC_END:-1].decode("ascii", "replace")
             crc = _chain(crc, text) if text.isascii() else ""
             if line[:_CRC_END] != ('{"crc":"%s",' % crc).encode():
-                raise JournalError("%s: changed, or a line before it is missing: its CRC is not %s" % (where, crc))
+                raise JournalError("changed, or a line before it is missing: its CRC is not %s" % crc, where)
             try:
                 yield _entry(json.loads("{" + text))
             except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-                raise JournalError("%s: whole, but no entry of a journal" % where) from None
+                raise JournalError("whole, but no entry of a journal", where) from None
 
 
 def _entry(body: Dict[str, Any]) -> Entry:

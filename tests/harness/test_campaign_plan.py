@@ -86,7 +86,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("this is not toml", "cannot be read as a plan"),
         ("name = '../x'", "is not a name"),
         ("name = 'latest'", "is not a name"),
-        ("length = '8 hours'", "length '8 hours': give a length of time, as in 90s"),
+        ("length = '8 hours'", "length: '8 hours': give a length of time, as in 90s"),
         ("length = '0h'", "more than nothing"),
         ("length = '1000d'", "30d at most"),
         ("seed = -1", "seed: from 0"),

@@ -14,7 +14,7 @@ from harness import UsageError
 from harness.plan import checks, toml
 from harness.plan import schema as plans
 from harness.plan.file import load
-from harness.plan.lines import line_of
+from harness.plan.lines import Problem, line_of
 from harness.systems.zookeeper.release import ReleaseSettings
 from harness.systems.zookeeper.settings import ZooKeeperSettings
 
@@ -199,7 +199,7 @@ NAME_ONE = 'system: name one system, as in system = "onethrone" or [system.oneth
     ],
 )
 def test_every_problem_of_a_file_has_a_line_with_table_and_key_in_our_own_words(
-    tmp_path: Path, text: str, problems: list[str]
+    tmp_path: Path, text: str, problems: list[Problem]
 ) -> None:
     file = write(tmp_path, text)
     with pytest.raises(UsageError) as caught:
@@ -217,10 +217,10 @@ class Unusual(msgspec.Struct):
 
 
 def test_a_wrong_value_of_a_type_that_only_a_plug_in_has_is_refused_in_words() -> None:
-    problems: list[str] = []
+    problems: list[Problem] = []
     document: dict[str, Any] = {"limit": "x", "mode": "c", "modes": ["c"], "limits": {"n1": "x"}}
     assert toml.decode(document, Unusual, problems) == Unusual()
-    assert problems == [
+    assert list(map(str, problems)) == [
         "limit: needs a whole number, not the text 'x'",
         "mode: needs 'a' or 'b', not the text 'c'",
         "modes: needs a list of the texts 'a' or 'b', not the list ['c']",
@@ -302,30 +302,29 @@ weights = { n1 = 1 }           # 17
 @pytest.mark.parametrize(
     ("problem", "line"),
     [
-        ("name: x", 1),
-        ("name and [hosts] directory: x", 1),
-        ("[system.onethrone] tick_ms: x", 6),
-        ("[time] limit_s: x", 9),
-        ("[time] start_s: x", 8),
-        ("[settings 1] [ensemble] bug: x", 12),
-        ("[settings 1.ensemble] bug: x", 12),
-        ("[settings 1] [system.onethrone] tick_ms: x", 14),
-        ("[settings 1] on and servers: x", 10),
-        ("[settings 2] servers: x", 15),
-        ("[settings 2] [ensemble] weights: x", 17),
-        ("[workload] workers: x", None),
-        ("seed: x", None),
-        ("an election needs: x", None),
+        (Problem("", "name", "x"), 1),
+        (Problem("system.onethrone", "tick_ms", "x"), 6),
+        (Problem("time", "limit_s", "x"), 9),
+        (Problem("time", "start_s", "x"), 8),
+        (Problem("ensemble", "bug", "x", within="settings 1"), 12),
+        (Problem("settings 1.ensemble", "bug", "x"), 12),
+        (Problem("system.onethrone", "tick_ms", "x", within="settings 1"), 14),
+        (Problem("settings 1", "on and servers", "x"), 10),
+        (Problem("settings 2", "servers", "x"), 15),
+        (Problem("ensemble", "weights", "x", within="settings 2"), 17),
+        (Problem("workload", "workers", "x"), None),
+        (Problem("", "seed", "x"), None),
+        (Problem("", "", "name: no key, whatever the sentence looks like"), None),
     ],
 )
-def test_a_problem_has_the_line_of_its_key_or_of_the_table_that_lacks_it(problem: str, line: int | None) -> None:
+def test_a_problem_has_the_line_of_its_key_or_of_the_table_that_lacks_it(problem: Problem, line: int | None) -> None:
     tomllib.loads(LINES)
-    assert line_of(LINES, problem) == line
+    assert line_of(LINES, problem.place) == line
 
 
 @given(st.text(alphabet="[]ab.='\"#\n{} "), st.text(alphabet="[]ab.: '"))
-def test_whatever_the_text_a_line_is_one_of_its_lines(text: str, problem: str) -> None:
-    line = line_of(text, problem)
+def test_whatever_the_text_a_line_is_one_of_its_lines(text: str, table: str) -> None:
+    line = line_of(text, Problem(table, "a", "x").place)
     assert line is None or 1 <= line <= len(text.splitlines())
 
 

@@ -117,7 +117,7 @@ def test_releases_are_listed_from_the_oldest() -> None:
 )
 def test_settings_with_which_no_server_would_start_are_refused(settings: PySyncObjSettings, says: str) -> None:
     plan = Plan(system="pysyncobj", system_settings=settings, hosts=HostsPlan(make="lab:3"))
-    assert any(says in problem for problem in checks.problems(plan))
+    assert any(says in str(problem) for problem in checks.problems(plan))
 
 
 def test_a_version_that_is_none_is_refused() -> None:

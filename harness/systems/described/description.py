@@ -37,6 +37,7 @@ from msgspec import Meta
 from checker.names import ORDER, REPORTED
 from harness.plan import durations, toml
 from harness.plan.checks import wrong_numbers
+from harness.plan.lines import Problem
 from harness.systems.described import patterns
 
 Port = Annotated[int, Meta(gt=0, le=65_535)]
@@ -121,62 +122,61 @@ def read(path: Path) -> Description:
     says = document.get("says")
     if isinstance(says, dict):
         document["says"] = {key: [value] if isinstance(value, str) else value for key, value in says.items()}
-    problems: list[str] = []
+    problems: list[Problem] = []
     clients = document.pop("clients", None)
     found = toml.decode(document, Description, problems)
     if isinstance(clients, dict):
         found = msgspec.structs.replace(found, clients=toml.decode(clients, ClientsTable, problems, "clients"))
     elif clients is not None:
-        problems.append("clients: needs a table")
+        problems.append(Problem("", "clients", "needs a table"))
     found = msgspec.structs.replace(found, name=found.name or path.stem)
     toml.refuse(path, [*problems, *_wrong(found, document)])
     return found
 
 
-def _wrong(found: Description, document: dict[str, Any]) -> Iterator[str]:
+def _wrong(found: Description, document: dict[str, Any]) -> Iterator[Problem]:
     yield from wrong_numbers(found)
     if found.clients is not None:
         yield from wrong_numbers(found.clients, "clients")
         yield from (
-            f"[clients] {key}: is missing; leave out [clients], or give write, read and read_all"
+            Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")
             for key in ("write", "read", "read_all")
             if not getattr(found.clients, key)
         )
     if not _NAME.fullmatch(found.name):
-        yield f"name: needs up to 31 letters, digits, '_' and '-', not {found.name!r}"
+        yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {found.name!r}")
     if "start" not in document:
-        yield "start: is missing: the command that runs a server, and ends with it"
+        yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
     if "says" not in document:
-        yield "says: is missing: the patterns that show who leads"
+        yield Problem("", "says", "is missing: the patterns that show who leads")
     elif isinstance(document["says"], dict) and not document["says"].get("leads"):
-        yield "[says] leads: is missing: without it, nobody knows who leads"
+        yield Problem("says", "leads", "is missing: without it, nobody knows who leads")
     for name in found.files:
         if not name or PurePosixPath(name).is_absolute() or ".." in PurePosixPath(name).parts or "\0" in name:
-            yield f"files: needs names below the working directory, not {name!r}"
+            yield Problem("", "files", f"needs names below the working directory, not {name!r}")
     for key in found.says.__struct_fields__:
         for pattern in getattr(found.says, key):
-            yield from (f"[says] {key}: {why}" for why in patterns.wrong(key, pattern))
+            yield from (Problem("says", key, why) for why in patterns.wrong(key, pattern))
     yield from _wrong_claims(found)
 
 
-def _wrong_claims(found: Description) -> Iterator[str]:
+def _wrong_claims(found: Description) -> Iterator[Problem]:
     for promise, claim in found.claims.items():
-        here = f"[claims] {promise}"
         if promise in ORDER and promise not in CLAIMABLE:
             why = "is never judged" if promise in REPORTED else "needs a plug-in: a file cannot say what it rests on"
-            yield f"{here}: {why}"
+            yield Problem("claims", promise, why)
         elif promise not in CLAIMABLE:
-            yield f"{here}: there is no such promise{toml.did_you_mean(promise, CLAIMABLE)}"
+            yield Problem("claims", promise, f"there is no such promise{toml.did_you_mean(promise, CLAIMABLE)}")
         elif promise in WITHIN and not 0 < (_bound_s(claim) or 0) <= 86_400:
-            yield f'{here}: needs the longest time that it may take, as in "10s", not {claim!r}'
+            yield Problem("claims", promise, f'needs the longest time that it may take, as in "10s", not {claim!r}')
         elif promise not in WITHIN and claim != "always":
-            yield f'{here}: needs "always", not {claim!r}'
+            yield Problem("claims", promise, f'needs "always", not {claim!r}')
     if "votes" in found.claims and not found.says.votes:
-        yield "[claims] votes: needs [says] votes, which shows them"
+        yield Problem("claims", "votes", "needs [says] votes, which shows them")
     if "durability" in found.claims and found.clients is None:
-        yield "[claims] durability: needs [clients], who write and read"
+        yield Problem("claims", "durability", "needs [clients], who write and read")
     if "stepping-down" in found.claims and not found.says.looks:
-        yield "[claims] stepping-down: needs [says] looks, which shows that a server leads no more"
+        yield Problem("claims", "stepping-down", "needs [says] looks, which shows that a server leads no more")
 
 
 def _bound_s(claim: Any) -> float | None:
