@@ -198,6 +198,11 @@ class Conductor:
         """The servers that faults for good hold, for the view that `due` wants."""
         return [server for held in self._broken.values() for server in held]
 
+    @property
+    def active(self) -> bool:
+        """Whether a fault may be in force."""
+        return bool(self._begun or self._armed)
+
     def due(self, due: Due, view: View) -> ToDo:
         """What to do now that the entry is due.  `view` is what is known of the ensemble at this instant."""
         if due.fault is None:

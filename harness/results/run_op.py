@@ -46,6 +46,7 @@ def run_value(
     reported = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
     if system.clients() is None:
         reported.setdefault(OF_CLIENTS, f"{profile.name} has no client that could write and read")
+    timing = {"boot_s": profile.boot_bound_s, "detection_s": profile.detection_s or profile.detect_s}
     return {
         "schema": SCHEMA,
         "name": name,
@@ -65,7 +66,9 @@ def run_value(
         "quorum": _quorum(ensemble),
         **({"groups": {}} if profile.many_leaders else {}),
         "settings": dict(profile.settings),
-        "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | own,
+        "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | own,
+        "complete_reports": profile.complete_reports,
+        **({"reports_from": profile.reports_from} if profile.reports_from else {}),
         "unjudged": list(reported),
         "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in own} | reported,
     }

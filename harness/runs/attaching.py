@@ -99,12 +99,16 @@ class AttachedFleet(Fleet):
     def _server(self, name: str) -> dict[str, Any]:
         return _ours(FOLLOWER, self._attached.command(name))
 
+    def _last_lines(self, host: str) -> list[str]:
+        return [*self._attached.backlog(host), *super()._last_lines(host)]
+
     def _order_all(self, orders: Mapping[str, Order], deadline_s: float) -> None:
         for answer in self._injectors.send_all(orders, deadline_s).values():
             answer.expect()
 
     def stop_servers(self, deadline_s: float) -> None:
         """See that every server runs as before, and stop following their logs."""
+        self._witness.stop()
         for host, answer in self._injectors.request_all("stop", deadline_s).items():
             if not answer.ok:
                 self._harm(host, f"its server is not as it was: {answer.error}")

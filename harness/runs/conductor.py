@@ -129,6 +129,7 @@ class ConductorOnHosts:
         """The steps that the conductor decided on.  Its notes are in the history when this returns."""
         with self._lock:
             todo = decide()
+            self._observer.faults_in_force = self._conductor.active
             notes = [what for what in todo if isinstance(what, Note)]
             for note in notes:
                 self._record.note(note.process, note.type, note.f, note.value, error=note.error, at=note.at)

@@ -43,6 +43,7 @@ from harness.runs.line_order import LineOrder
 from harness.runs.observer import Observer
 from harness.runs.unreadable import LEVELS_MAX, UNREADABLE_MAX, nests, shown
 from harness.runs.whole_hosts import WholeHosts
+from harness.runs.witness import Witness
 from harness.systems.base import (
     Asked,
     Complaint,
@@ -58,8 +59,10 @@ from harness.systems.base import (
     Unreadable,
     WatchedDisk,
     WithData,
+    Wrapped,
     events_of,
 )
+from harness.systems.unreadable_log import sample_of
 from nemesis.faults import Order, When
 from nemesis.kinds.base import OUTSIDE
 
@@ -71,6 +74,9 @@ EVENTS = "events"
 
 ANSWER_S = 10.0
 """Seconds that a host has for a fault that waited for an event, beyond the time that it waited."""
+
+SAMPLED_BYTES = 64 << 10
+"""How much of a log's end is searched for a sample line."""
 
 PROGRAM = b"\x7fELF"
 """How a program for Linux begins."""
@@ -116,6 +122,9 @@ class Fleet:
             on_event=self._event,
         )
         self._whole = WholeHosts(hosts, self._injectors, plan.nemesis.lease_s, self._died, self._revive, self._ends)
+        self._witness = Witness(
+            system, hosts.addresses, self._sid_of, lambda name, *to: hosts.remotes[name].forward(*to), observer
+        )
 
     def __enter__(self) -> Fleet:
         try:
@@ -130,6 +139,7 @@ class Fleet:
         self._remove()
 
     def _remove(self) -> None:
+        self._witness.stop()
         for problem in self._whole.close():
             self._observer.say(problem)
         for host, answer in self._injectors.shutdown().items():
@@ -192,6 +202,7 @@ class Fleet:
         orders: dict[str, Order] = {name: {"do": "start", "server": self._server(name)} for name in self._injectors}
         for answer in self._injectors.send_all(orders, deadline_s).values():
             answer.expect()
+        self._witness.start()
 
     def _put_files(self, name: str) -> None:
         for path, content in self._life.files(name).items():
@@ -228,6 +239,7 @@ class Fleet:
 
     def stop_servers(self, deadline_s: float) -> None:
         """A graceful end of every server; one that does not end is killed by its injector."""
+        self._witness.stop()
         for host, answer in self._injectors.request_all("stop", deadline_s, how="stop").items():
             if not answer.ok:
                 LOG.warning("%s: the server did not stop in order: %s", host, answer.error)
@@ -266,6 +278,15 @@ class Fleet:
         self._injectors[host].request("start", boots.DEADLINE_S, server=self._server(host), booted=True).expect()
 
     # ---- what hosts say ----------------------------------------------------------------------------------------------
+
+    def sample(self, host: str) -> str:
+        """A line that shows what the host's server reports; empty if there is none.  Raises HostError."""
+        follow, lines = self._follows[host], self._last_lines(host)
+        return sample_of(map(follow.unwrap, lines) if isinstance(follow, Wrapped) else lines)
+
+    def _last_lines(self, host: str) -> list[str]:
+        path = shlex.quote(self._follows[host].path)
+        return self._folders[host].run(f'tail -c {SAMPLED_BYTES} "$1"/{path} 2>/dev/null || true').splitlines()
 
     def _lines(self, host: str, stream: str, lines: list[Line]) -> None:
         for line in lines:

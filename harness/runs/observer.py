@@ -60,6 +60,8 @@ class Observer:
         self._elected: str | None = None
         self._epochs: set[tuple[str | None, int]] = set()
         self._lost: set[str] = set()
+        self.faults_in_force = False
+        """Set by the conductor."""
 
     def report(
         self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None = None, error_ns: int = 0
@@ -158,10 +160,31 @@ class Observer:
     def converged(self, servers: Iterable[str]) -> bool:
         """Whether all of these follow one leader among them, in each group, as far as their last reports say."""
         groups: Mapping[str | None, Iterable[str]] = self._groups or {None: tuple(servers)}
-        return all(
-            _follow_one([self._states.get(member, {}).get(group, {}) for member in members])
-            for group, members in groups.items()
-        )
+        return all(self._led(group, members) for group, members in groups.items())
+
+    def reports(self, server: str) -> dict[str | None, dict[str, Any] | None]:
+        """The server's last report on each of its groups; None where it has made none since it started."""
+        with self._lock:
+            groups: Mapping[str | None, Sequence[str]] = self._groups or {None: self._servers}
+            states = self._states.get(server, {})
+            return {group: states.get(group) for group, members in groups.items() if server in members}
+
+    def doubtful(self, server: str) -> dict[str | None, dict[str, Any] | None]:
+        """Those of its `reports` on which an accusation could rest: under a fault, or without a common leader."""
+        with self._lock:
+            return {
+                group: report
+                for group, report in self.reports(server).items()
+                if self.faults_in_force or not self._led(group, self._groups.get(group, self._servers))
+            }
+
+    def _led(self, group: str | None, members: Iterable[str]) -> bool:
+        return _follow_one([self._states.get(member, {}).get(group, {}) for member in members])
+
+    def silent(self, servers: Iterable[str]) -> list[str]:
+        """Those of these servers that have reported no state since they started."""
+        with self._lock:
+            return [server for server in servers if server not in self._states]
 
     def running(self, servers: Iterable[str]) -> bool:
         """Whether all of these have said that they started, and run."""

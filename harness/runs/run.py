@@ -20,6 +20,7 @@ The rules:
 4.  Servers without a common leader break `convergence`, unless their hosts kept them from electing one, at the start or
     when the servers are stopped: then the history says so (`hindered`, in its op `end`), and no promise about time is
     judged.
+5.  A server of whose log nothing is understood is not accused either.  The run is refused before its first fault.
 """
 
 from __future__ import annotations
@@ -61,6 +62,7 @@ from harness.runs.fleet import Fleet
 from harness.runs.observer import Observer
 from harness.systems.attached import AttachedSystem
 from harness.systems.base import Ensemble, Place, System, events_of
+from harness.systems.unreadable_log import UnreadableLog
 from harness.watch import screen
 from harness.watch.progress import LogFile, Progress
 from harness.workloads.registers import Workload
@@ -119,7 +121,8 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
 
     UsageError: the plan cannot be carried out, which is said before anything is made, or not on these hosts; no folder
     is left then, nor of a run that was interrupted before its history began.  A harness that fails once it has is no
-    error here: the outcome says so in `failure`, beside the verdict on what there is.
+    error here: the outcome says so in `failure`, beside the verdict on what there is.  UnreadableLog is raised
+    even then, and the folder stays, with the logs.
     """
     given, left_out = scheduling.given_schedule(plan)
     if left_out:
@@ -129,7 +132,7 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
             scheduling.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
     else:
         drawing.check_events(given, events_of(system_of(plan)), plan.nemesis.schedule)
-    failure, interrupted = "", False
+    failure, interrupted, refusal = "", False, None
     with _interruptible() as from_now_on:
         folder = folders.create(results, plan.name)
         try:
@@ -153,10 +156,14 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
                     raise
                 failure, interrupted = _in_words(error, folder), isinstance(error, KeyboardInterrupt)
                 LOG.exception("the run ended before its time")
-                progress.say(f"the run ended before its time: {failure}")
+                refusal = error if isinstance(error, UnreadableLog) else None
+                progress.say(f"the run ended before its time: {'a log is not understood' if refusal else failure}")
             finally:
                 folder.end()
-            return judge(folder, progress, failure, interrupted=interrupted)
+            outcome = judge(folder, progress, failure, interrupted=interrupted)
+            if refusal:
+                raise refusal
+            return outcome
 
 
 def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False) -> RunOutcome:
@@ -328,6 +335,7 @@ class _HostsRun:
         if observer.ended(self.names):
             why = "every server ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
+        unreadable = self.unreadable_logs(fleet, system, observer)
         # The servers hold the ports that are to be tried.
         fleet.stop_servers(self.plan.time.collect_s)
         self.progress.say("no first leader came; trying once more whether the hosts reach each other")
@@ -343,7 +351,25 @@ class _HostsRun:
                 f"no first leader came, and the servers are not to blame: {first}{more}",
                 remedy="`onethrone hosts check` tries the hosts again, `onethrone system check` a system's patterns.",
             )
+        if unreadable:
+            self.hindered = {name: f"no state of {name} could be read from what it reports" for name in unreadable}
+            raise UnreadableLog(
+                unreadable,
+                remedy=f"No fault was injected. Check {system.profile().reports_from or 'what the plug-in reads'}. "
+                f"The logs are in {self.folder.path}. If the servers only need more than {start_s:g} s, raise "
+                "[time] start_s.",
+            )
         raise HarnessError(f"{why}: {situation}", remedy=remedy)
+
+    def unreadable_logs(self, fleet: Fleet, system: System, observer: Observer) -> dict[str, str]:
+        """A sample line by host, of each server whose log has given no state although nothing else went wrong."""
+        profile = system.profile()
+        if profile.complete_reports or fleet.errors or any(observer.ended([name]) for name in self.names):
+            return {}
+        silent = observer.silent(self.names)
+        if profile.groups_prepared and not observer.running(self.names):  # there is no group to report on yet
+            silent = [name for name in silent if not observer.running([name])]
+        return {name: fleet.sample(name) for name in silent}
 
     def workload(self, system: System, hosts: Cluster, record: Recorder) -> Workload | None:
         """The run's clients; None for a system that has none."""

@@ -11,7 +11,7 @@ The rules:
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from checker.names import ORDER, REPORTED
@@ -26,8 +26,10 @@ from harness.systems.base import (
     Said,
     System,
     events_of,
+    status_of,
 )
 from harness.systems.running import Questioned, RunningServer
+from harness.workloads.base import Connect
 from nemesis.faults import KINDS
 
 LOG = "server.log"
@@ -84,6 +86,13 @@ class AttachedSystem:
 
     def clients(self) -> None:
         """Nothing is written into somebody else's cluster."""
+
+    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[Said]:
+        return status_of(self._system, host, connect, deadline_s)
+
+    def backlog(self, host: str) -> Sequence[str]:
+        """The last lines of the server's own log."""
+        return self._servers[host].backlog()
 
     def cannot(self, host: str) -> Mapping[str, str]:
         found = {**self._system.cannot(host), **_SENSELESS}

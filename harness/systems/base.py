@@ -34,7 +34,7 @@ from typing import Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
-from harness.workloads.base import Clients
+from harness.workloads.base import Clients, Connect
 
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 
@@ -236,6 +236,14 @@ class Follow(Protocol):
         """The statements that complete with this line; none for a line that says nothing of leadership."""
 
 
+@runtime_checkable
+class Wrapped(Protocol):
+    """A `Follow` whose file has lines of ours, beside or around the text that it tries to understand."""
+
+    def unwrap(self, line: str) -> str:
+        """The text of this line in which the reader looks for a state; empty if there is none."""
+
+
 # ---- what a system is ------------------------------------------------------------------------------------------------
 
 
@@ -269,6 +277,8 @@ class ServerPort:
 
 RUN_S = 60.0
 """Default length of a run, for most systems."""
+BOOT_BOUND_S = 15.0
+"""Default bound on the time from a server's start to its first report of a state."""
 
 
 @dataclass(frozen=True)
@@ -313,6 +323,15 @@ class Profile:
     """Of an ensemble of several systems, the title of each host's."""
     run_s: float = RUN_S
     """Length of a run that has no time limit of its own.  Slow elections need longer runs."""
+    boot_bound_s: float = BOOT_BOUND_S
+    """Maximum seconds from a server's start to its first `Said`, also on a busy host, and with no peer in reach.  A
+    server that takes longer keeps the run from being valid."""
+    detection_s: float | None = None
+    """The shortest silence, in seconds, that can trip its failure detector.  None: `detect_s`."""
+    complete_reports: bool = False
+    """Whether a server reports every change of its state.  Logs and polls do not: their silence is no evidence."""
+    reports_from: str = ""
+    """What to check when reports are missing or contradicted, as a noun: "the patterns under [says]"."""
 
 
 @dataclass(frozen=True)
@@ -411,6 +430,23 @@ class WatchedDisk(ReadableDisk, Protocol):
 
     def changed(self, host: str, files: Mapping[str, bytes]) -> Iterable[Stored]:
         """What is sure now that these files changed.  Only the promise `votes` is judged by it."""
+
+
+@runtime_checkable
+class WithStatus(Protocol):
+    """A system whose servers answer a request for their state: a second witness beside what `follow` reads."""
+
+    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[Said]:
+        """The state of this host's server, one statement for each group; none if its answer names no state.
+
+        Only `role`, `leader`, `epoch` and `group` are used.  A server that does not serve is LOOKING.  `connect` opens
+        a port of the server, and the caller closes the connection.  Any exception counts as no answer.
+        """
+
+
+def status_of(system: object, host: str, connect: Connect, deadline_s: float) -> Iterable[Said]:
+    """The status of a server, whose system may have none."""
+    return system.status(host, connect, deadline_s) if isinstance(system, WithStatus) else ()
 
 
 @runtime_checkable

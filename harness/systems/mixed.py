@@ -38,13 +38,15 @@ from harness.systems.base import (
     Prepared,
     Profile,
     ReadableDisk,
+    Said,
     Stored,
     System,
     WatchedDisk,
     WithData,
     events_of,
+    status_of,
 )
-from harness.workloads.base import Clients
+from harness.workloads.base import Clients, Connect
 
 _STRENGTH = ("always", "within", "reported")
 
@@ -109,6 +111,10 @@ class Mixed:
             settings=first.settings,
             ports=first.ports,
             protocol=first.protocol,
+            boot_bound_s=max(profile.boot_bound_s for profile in profiles),
+            detection_s=min(profile.detection_s or profile.detect_s for profile in profiles),
+            complete_reports=all(profile.complete_reports for profile in profiles),
+            reports_from=" and ".join(dict.fromkeys(one.reports_from for one in profiles if one.reports_from)),
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
 
@@ -121,6 +127,9 @@ class Mixed:
     def clients(self) -> Clients | None:
         clients = [system.clients() for system in self._systems.values()]
         return None if None in clients else clients[0]
+
+    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[Said]:
+        return status_of(self._systems[host], host, connect, deadline_s)
 
     def cannot(self, host: str) -> Mapping[str, str]:
         return self._systems[host].cannot(host)

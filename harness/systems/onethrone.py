@@ -77,6 +77,8 @@ class Onethrone:
             ports=self._settings.ports,
             title="Onethrone",
             protocol=PROTOCOL,
+            detection_s=self._settings.detection_s,
+            complete_reports=True,
         )
 
     def identity(self, host: str) -> str:

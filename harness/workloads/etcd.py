@@ -44,22 +44,26 @@ class EtcdRegisters(ClientSession):
     """See `harness.workloads.base.RegisterClient`."""
 
     def write(self, value: int) -> None:
-        self._call("put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
+        self._call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
 
     def read(self, value: int) -> int | None:
-        found = self._call("range", {"key": _base64(_key(value)), "serializable": True}, self._deadline_s)
+        found = self._call("kv/range", {"key": _base64(_key(value)), "serializable": True}, self._deadline_s)
         return next((int(base64.b64decode(pair["value"])) for pair in found.get("kvs", ())), None)
 
     def read_all(self, deadline_s: float) -> list[int]:
         asked = {"key": _base64(PREFIX), "range_end": _base64(AFTER), "keys_only": True}
-        found = self._call("range", asked, deadline_s)
+        found = self._call("kv/range", asked, deadline_s)
         return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in found.get("kvs", ())]
+
+    def status(self) -> dict[str, Any]:
+        """The server's answer to `/v3/maintenance/status`.  Raises `Failed` or `Unknown`."""
+        return self._call("maintenance/status", {}, self._deadline_s)
 
     def _call(self, what: str, asked: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
         """The answer to one request.  Raises `Failed` or `Unknown`."""
         self._check_usable()
         body = json.dumps(asked).encode()
-        head = f"POST /v3/kv/{what} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(body)}\r\n\r\n"
+        head = f"POST /v3/{what} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(body)}\r\n\r\n"
         stream = _Stream(self._connection, time.monotonic() + deadline_s)
         try:
             stream.sendall(head.encode() + body)

@@ -93,6 +93,8 @@ class RabbitMQ:
             ),
             detect_s=tick_s,
             boot_s=BOOT_S,
+            boot_bound_s=6 * BOOT_S,  # it reports no queue before it has reached a peer, which it tries every 30 s
+            reports_from="RabbitMQ's debug log, whose wording may differ in this release",
             epoch_word="term",
             many_leaders=True,
             groups_prepared=True,

@@ -38,6 +38,7 @@ from checker.names import ORDER, REPORTED
 from harness.plan import durations, toml
 from harness.plan.checks import wrong_numbers
 from harness.plan.lines import Problem
+from harness.systems.base import BOOT_BOUND_S
 from harness.systems.described import patterns
 
 Port = Annotated[int, Meta(gt=0, le=65_535)]
@@ -103,6 +104,8 @@ class Description(msgspec.Struct, frozen=True):
     """TCP ports on which the servers reach each other."""
     detect_s: Annotated[float, Meta(gt=0, le=3600)] = 5.0
     """Seconds until the servers notice that their leader is gone."""
+    boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
+    """Maximum seconds from a server's start until it first says what it is."""
     files: dict[str, str] = msgspec.field(default_factory=dict)
     """By name: files that are in the working directory when a server first starts."""
     peers: PeersTable = PeersTable()

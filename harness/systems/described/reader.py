@@ -88,6 +88,16 @@ class DescribedLog:
             except (*NO_JSON, KeyError):
                 yield Unreadable(line[:LINE_MAX], "it was damaged by what the server printed into it")
 
+    def unwrap(self, line: str) -> str:
+        """See `harness.systems.base.Wrapped`."""
+        printed, _, ours = line.partition(MARK)
+        if not self._asks:
+            return printed
+        try:
+            return msgspec.json.decode(ours, type=_OwnLine).get("answer") or ""
+        except NO_JSON:
+            return ""
+
     def _event(self, event: _OwnLine) -> Iterator[Statement]:
         """What `commands_on_host` has to say."""
         if "started" in event or "gone" in event:

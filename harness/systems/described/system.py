@@ -80,6 +80,8 @@ class Described:
             detect_s=said.detect_s,
             epoch_word=said.epoch_word,
             ports=tuple(ports),
+            boot_bound_s=said.boot_s,
+            reports_from=f"{'the command under [ask] and ' if self.asks else ''}the patterns under [says]",
         )
 
     def _claim(self, promise: str) -> Claim:

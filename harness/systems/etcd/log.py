@@ -21,8 +21,8 @@ What is not said:
     `became follower` goes on following, unless a later line says that it lost its leader.
 *   **Whether a leader has committed anything in its term.**  `serving` is unknown.
 
-etcd's own status (`/v3/maintenance/status`) is never asked: it reads leader and term one after the other, and now and
-then names a server with the term of its predecessor.  Two answers never make one statement.
+etcd's own status (`/v3/maintenance/status`) is only a second witness, of the leader alone.  It reads leader and term
+one after the other, and now and then names a server with the term of its predecessor.
 
 A line is dated by the wall clock, cut to a millisecond.  A line that is no JSON is what the Go runtime writes when the
 process dies (`panic: ...`), or was cut off.

@@ -18,12 +18,16 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from harness.systems.base import Claim, Command, Ensemble, EventLines, Place, Profile, ServerPort
+from harness.systems.base import Claim, Command, Ensemble, EventLines, HostTime, Place, Profile, Said, ServerPort
 from harness.systems.etcd.log import LOG, EtcdLog
-from harness.workloads.etcd import EtcdClients
+from harness.workloads.base import Connect
+from harness.workloads.etcd import EtcdClients, EtcdRegisters
 
 TOKEN = "onethrone"
 """Part of what the ids of the members are made of."""
+
+BOOT_BOUND_S = 30.0
+"""It reads its whole write-ahead log first, from a disk that a fault may have made slow."""
 
 EVENT_LINES: dict[str, EventLines] = {
     "looking": ((" became candidate at term ",),),
@@ -94,6 +98,9 @@ class Etcd:
             epoch_word="term",
             settings={"heartbeat_ms": self._settings.heartbeat_ms, "election_ms": self._settings.election_ms},
             ports=(ServerPort(self._settings.peer_port), ServerPort(self._settings.client_port, peers=False)),
+            boot_bound_s=BOOT_BOUND_S,
+            detection_s=election_s,
+            reports_from="etcd's log, which has to be in JSON lines at level info",
         )
 
     def identity(self, host: str) -> str:
@@ -106,6 +113,14 @@ class Etcd:
 
     def clients(self) -> EtcdClients:
         return EtcdClients(self._settings.client_port)
+
+    def status(self, host: str, connect: Connect, deadline_s: float) -> list[Said]:
+        """See `harness.systems.base.WithStatus`.  The answer's term is left out: it may be that of another leader."""
+        answer = EtcdRegisters(connect(self._settings.client_port), deadline_s).status()
+        own, leader = int(answer["header"]["member_id"]), int(answer.get("leader", 0))
+        if not leader:
+            return [Said(HostTime(), "LOOKING")]
+        return [Said(HostTime(), "LEADING" if leader == own else "FOLLOWING", f"{leader:x}")]
 
     def cannot(self, host: str) -> Mapping[str, str]:
         return {"clock": "a Go program reads the clock without the C library, so it cannot be bent for etcd alone"}

@@ -13,6 +13,7 @@ import socket
 import sys
 import time
 from collections.abc import Iterator
+from typing import Any
 
 from harness.workloads.nats_session import SYSTEM_USER, USER, NatsError, NatsSession, NobodyAnswers
 
@@ -56,10 +57,16 @@ def step_down(address: Address) -> str:
     return f"it led {', '.join(group or 'the cluster' for group in led) or 'nothing'}"
 
 
+def jetstream_status(system: NatsSession, deadline_s: float) -> dict[str, Any]:
+    """The cluster and the streams, as this server sees them itself."""
+    subject = f"$SYS.REQ.SERVER.{system.server['server_id']}.JSZ"
+    status: dict[str, Any] = system.ask(subject, {"accounts": True, "streams": True, "raft": True}, deadline_s)["data"]
+    return status
+
+
 def _led(system: NatsSession) -> Iterator[str]:
     """The streams that this server leads, as it sees it itself; "" is the cluster."""
-    subject = f"$SYS.REQ.SERVER.{system.server['server_id']}.JSZ"
-    found = system.ask(subject, {"accounts": True, "streams": True}, ANSWER_S)["data"]
+    found = jetstream_status(system, ANSWER_S)
     own = system.server["server_name"]
     for account in found.get("account_details", ()):
         for stream in account.get("stream_detail", ()):

@@ -36,15 +36,32 @@ from msgspec import Meta
 
 from harness import UsageError
 from harness.systems import pypi
-from harness.systems.base import Claim, Command, Complaint, Ensemble, EventLines, Place, Profile, ServerPort, Stored
+from harness.systems.base import (
+    Claim,
+    Command,
+    Complaint,
+    Ensemble,
+    EventLines,
+    HostTime,
+    Place,
+    Profile,
+    Role,
+    Said,
+    ServerPort,
+    Stored,
+)
 from harness.systems.nats import on_host, release, tap, vote_files
-from harness.systems.nats.log import LOG, NatsLog
+from harness.systems.nats.log import LOG, META, NatsLog
 from harness.workloads import nats_session
+from harness.workloads.base import Connect
 from harness.workloads.nats import NatsClients
-from harness.workloads.nats_session import SYSTEM_USER, USER
+from harness.workloads.nats_session import SYSTEM_USER, USER, NatsSession
 
 ELECTION_S = 9.0
 """Maximum time for which a follower waits for its leader."""
+ELECTION_MIN_S = 4.0
+"""Minimum of that time."""
+BOOT_BOUND_S = 30.0
 QUORUM_S = 10.0
 """Between two looks of a leader at its quorum, and also the silence after which a follower counts as lost."""
 PING_S = 2.0
@@ -115,6 +132,9 @@ class Nats:
             settings={"streams": settings.streams, "version": settings.version, "sha256": self._sha256},
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"NATS {settings.version}",
+            boot_bound_s=BOOT_BOUND_S,
+            detection_s=ELECTION_MIN_S,
+            reports_from="the debug log of NATS, whose wording may differ in this release",
         )
 
     def identity(self, host: str) -> str:
@@ -126,6 +146,19 @@ class Nats:
 
     def clients(self) -> NatsClients:
         return NatsClients(self._settings.client_port, self._settings.streams)
+
+    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterator[Said]:
+        """See `harness.systems.base.WithStatus`.  Releases that do not name a stream's group answer only for `META`."""
+        session = NatsSession(connect(self._settings.client_port), SYSTEM_USER, deadline_s)
+        answer = on_host.jetstream_status(session, deadline_s)
+        accounts = answer.get("account_details", ())
+        streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
+        clusters = {stream.get("stream_raft_group"): stream.get("cluster") for stream in streams}
+        for group, cluster in (clusters | {META: answer.get("meta_cluster")}).items():
+            if group and cluster is not None:
+                leader = cluster.get("leader")
+                role: Role = "LOOKING" if not leader else "LEADING" if leader == host else "FOLLOWING"
+                yield Said(HostTime(), role, self.identity(leader) if leader else None, group=group)
 
     def cannot(self, host: str) -> Mapping[str, str]:
         return {"clock": "a Go program reads the clock without the C library, so it cannot be bent for NATS alone"}

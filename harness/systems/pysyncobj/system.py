@@ -91,6 +91,7 @@ class PySyncObj:
             settings={"version": settings.version, "sha256": release.sha256(settings.version), **timing},
             ports=(ServerPort(settings.peer_port), ServerPort(settings.client_port, peers=False)),
             title=f"pysyncobj {settings.version}",
+            detection_s=settings.raft_min_timeout_s,
         )
 
     def identity(self, host: str) -> str:

@@ -41,10 +41,10 @@ server logs when it is new or has lost the file.  It is unknown wherever the ser
 logging it: after a start, after an unreadable line, and after a role that ended before an epoch was accepted.
 
 Layouts.  Of a line, only its *envelope* differs: that of log4j with and without `[myid:1]`, that of logback (whose
-class is `o.a.z.s.q.Learner$LeaderConnector@384`), and those of Kafka's bundled ZooKeeper.  Docker, Docker Compose and
-journald put something before it.  `tests/interop/logs/` has a sample of each.  The class counts without its package and
-without its inner classes.  Up to 3.5.9 there are no phases (`FOLLOWING` is all), so a follower's is unknown.  Without
-the TRACE lines a follower's epoch is unknown.
+class is `o.a.z.s.q.Learner$LeaderConnector@384`), and those of Kafka, Hadoop and HBase.  Docker, Docker Compose and
+journald put something before it.  `tests/interop/logs/` has samples.  The class counts without its package and without
+its inner classes.  Up to 3.5.9 there are no phases (`FOLLOWING` is all), so a follower's is unknown.  Without the TRACE
+lines a follower's epoch is unknown.
 
 A kill cuts a line, and the next process appends to it.  Such a line has a second envelope inside.  It is unreadable:
 nobody knows whose its parts are.  So is a line with a message that quotes an envelope (a client may choose a znode's
@@ -59,16 +59,18 @@ false clock's, and only the time at which the line was read bounds it.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
 from checker.quorums import Quorum
 from harness.systems.base import Ensemble, GrantedEpoch, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
+from harness.systems.unreadable_log import sample_of
 from harness.systems.zookeeper.error_lines import ErrorLines
 from harness.systems.zookeeper.settings import ZooKeeperSettings
 
 LOG = "server.log"
+DEFAULT_LAYOUT = "%d{ISO8601} [myid:%X{myid}] - %-5p [%t:%C{1}@%L] - %m%n"
 
 _TIME = r"\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d[,.]\d{3}"
 _LEVEL = "(?:TRACE|DEBUG|INFO|WARN|ERROR|FATAL)"
@@ -91,6 +93,11 @@ _ENVELOPE = re.compile(
 _KAFKAS = re.compile(
     rf"\[?(?P<time>{_TIME})\]? (?P<level>{_LEVEL}) (?P<message>.*) \((?P<source>[\w.$]+)\)(?: \[(?P<thread>.*)\])?$"
 )
+_HADOOPS = re.compile(
+    rf"(?P<time>{_TIME}) (?P<level>{_LEVEL}) +(?:\[(?P<thread>.*?)\] +)?(?P<source>(?:\w+\.)*[A-Z][\w$]*)(?::| +-) "
+    r"(?P<message>.*)"
+)
+_ROLE_LINE = re.compile(r"\b(?:LOOKING|FOLLOWING|LEADING|OBSERVING)\b")
 _ANOTHER = re.compile(rf"{_TIME}(?: \[myid:\d*\])? - +[A-Z]+ +\[|{_TIME}\]? {_LEVEL} ")
 """The beginning of an envelope, where none should begin."""
 _NOTIFICATION = re.compile(
@@ -171,9 +178,7 @@ class ZooKeeperLog:
 
     def read(self, line: str) -> Iterator[Statement]:
         """See `harness.systems.base.Follow`."""
-        prefix = _PREFIX.match(line)
-        line = line[prefix.end() :] if prefix is not None else line
-        envelope = _ENVELOPE.match(line) or _KAFKAS.match(line)
+        line, envelope = _unwrapped(line)
         if _ANOTHER.search(line, envelope.end("time") if envelope is not None else 1):
             self._on_disk = None
             yield Unreadable(line, "a line inside a line: the first was cut off, or its message quotes a log")
@@ -392,6 +397,23 @@ class ZooKeeperLog:
         evidence, self._evidence = self._evidence, {}
         reason, self._reason = self._reason, ""
         return {**value, "last_zxid": self._last_zxid, "evidence": evidence, "reason": reason}
+
+
+def unknown_layout(lines: Sequence[str]) -> str:
+    """A sample of these last lines of a log if their layout is unknown; empty if it is known, or there is no line.
+
+    The latest lines about a role decide, since the layout may have changed.  The log of a quiet server has none, and
+    then any line in a known layout is enough.
+    """
+    deciding = [line for line in lines if _ROLE_LINE.search(line)][-3:] or lines
+    return "" if any(_unwrapped(line)[1] for line in deciding) else sample_of(deciding)
+
+
+def _unwrapped(line: str) -> tuple[str, re.Match[str] | None]:
+    """The line without what Docker or journald put before it, and its envelope if the layout is known."""
+    prefix = _PREFIX.match(line)
+    line = line[prefix.end() :] if prefix is not None else line
+    return line, _ENVELOPE.match(line) or _KAFKAS.match(line) or _HADOOPS.match(line)
 
 
 def _signed(text: str) -> int:

@@ -10,8 +10,11 @@ import re
 from collections.abc import Mapping
 
 from harness import UsageError
-from harness.systems.base import HostTime, Said
+from harness.systems.base import Said
 from harness.systems.running import ConfiguredServers, RunningServer
+from harness.systems.unreadable_log import UnreadableLog
+from harness.systems.zookeeper import srvr
+from harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
 from harness.systems.zookeeper.release import ReleaseSettings
 from node import properties
 from node.properties import LONG, ConfigError
@@ -19,7 +22,6 @@ from node.properties import LONG, ConfigError
 _SERVER = re.compile(
     r"(?P<address>\[[^]]+\]|[^:;|]+):(?P<quorum>\d+):(?P<election>\d+)(?::(?P<role>\w+))?(?:;(?:.*:)?(?P<client>\d+))?"
 )
-_ZXID, _MODE = re.compile(r"^Zxid: 0x([0-9a-f]+)$", re.MULTILINE), re.compile(r"^Mode: (\w+)$", re.MULTILINE)
 
 HERE = "[attach]"
 MAIN = ".QuorumPeerMain"
@@ -65,6 +67,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
                 where=HERE,
                 remedy="Name what runs the ZooKeeper server.",
             )
+    _check_logs(servers)
     groups = [_group(first, key, value, hosts) for key, value in config.items() if key.startswith("group.")]
     weighted = {_natural(key[7:]): key for key in config if key.startswith("weight.")}
     weights = {host: _number(first, config, weighted[sid], 1) for host, sid in sids.items() if sid in weighted}
@@ -142,11 +145,18 @@ def _number(host: str, config: Config, key: str, default: int) -> int:
 
 
 def _said(server: RunningServer, sid: int, port: int) -> Said | None:
-    """What `srvr` says.  A leader's last zxid begins with its epoch; a follower's may be of the epoch before."""
-    answer = server.ask(port, "srvr")
-    mode, zxid = _MODE.search(answer), _ZXID.search(answer)
-    if mode is None or zxid is None:
-        return None
-    if mode[1] == "leader":
-        return Said(HostTime(), "LEADING", str(sid), int(zxid[1], 16) >> 32, established=True, serving=True)
-    return Said(HostTime(), "OBSERVING" if mode[1] == "observer" else "FOLLOWING", serving=True)
+    return srvr.parse(server.ask(port, srvr.WORD), str(sid))
+
+
+def _check_logs(servers: Mapping[str, RunningServer]) -> None:
+    """Raises UnreadableLog unless the reader knows the layout of every server's log.
+
+    `srvr` gives a run its first states, so nothing else would show before the first fault that no more will come.
+    """
+    samples = {host: unknown_layout(server.backlog()) for host, server in servers.items()}
+    if unknown := {host: sample for host, sample in samples.items() if sample}:
+        raise UnreadableLog(
+            unknown,
+            remedy=f"Have ZooKeeper log at level INFO in its default layout, `{DEFAULT_LAYOUT}`. "
+            "If it writes that log to another file, name the file in [attach] log.",
+        )

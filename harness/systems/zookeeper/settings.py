@@ -46,9 +46,14 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         return (*map(ServerPort, of_peers), ServerPort(self.client_port, peers=False))
 
     @property
+    def detection_s(self) -> float:
+        """A follower gives its leader up `sync_limit` ticks after the last ping."""
+        return self.sync_limit * self.tick_ms / 1000
+
+    @property
     def detect_s(self) -> float:
-        """A follower gives its leader up `sync_limit` ticks after the last ping; half a second is for a busy host."""
-        return self.sync_limit * self.tick_ms / 1000 + 0.5
+        """By then every follower has done so; half a second is for a busy host."""
+        return self.detection_s + 0.5
 
     def bounds(self) -> tuple[Claim, Claim]:
         """The bounds of `convergence` and `stepping-down`; the modules of these promises in `checker` say why."""

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from harness.systems.base import Claim, Command, Complaint, Ensemble, EventLines, Profile, Stored
+from harness.systems.base import Claim, Command, Complaint, Ensemble, EventLines, Profile, Said, Stored
 from harness.systems.running import ConfiguredServers, RunningServer
-from harness.systems.zookeeper import epoch_files, running, txn_log
+from harness.systems.zookeeper import epoch_files, running, srvr, txn_log
 from harness.systems.zookeeper.log import LOG, ZooKeeperLog
 from harness.systems.zookeeper.release import (
     DEBIAN,
@@ -20,7 +20,11 @@ from harness.systems.zookeeper.release import (
     release,
 )
 from harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
+from harness.workloads.base import Connect
 from harness.workloads.zookeeper import ZooKeeperClients
+
+BOOT_BOUND_S = 60.0
+"""A JVM boots for up to ten seconds, and several times as long where the servers share a busy machine."""
 
 _JVM = (
     "-Xms32m",
@@ -80,6 +84,9 @@ class ZooKeeper:
             ports=self._settings.ports,
             title=f"ZooKeeper {self._version.get('version', DEBIANS_VERSION)}",
             protocol=PROTOCOL,
+            boot_bound_s=BOOT_BOUND_S,
+            detection_s=self._settings.detection_s,
+            reports_from="the layout and the level of ZooKeeper's log",
         )
 
     @property
@@ -98,6 +105,11 @@ class ZooKeeper:
 
     def clients(self) -> ZooKeeperClients:
         return ZooKeeperClients(self._settings.client_port)
+
+    def status(self, host: str, connect: Connect, deadline_s: float) -> list[Said]:
+        """See `harness.systems.base.WithStatus`."""
+        state = srvr.parse(srvr.request(connect(self._settings.client_port), deadline_s), self.identity(host))
+        return [] if state is None else [state]
 
     def cannot(self, host: str) -> Mapping[str, str]:
         return {"step-down": "ZooKeeper has no way to ask its leader to step down"}
