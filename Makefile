@@ -7,6 +7,7 @@
 #   make seeds   FAILING seeds (20) of ten planted bugs through the commands, and GUIDED runs (20,000) of the correct server
 #   make fuzz    CASES mutated inputs (400,000) over all commands, without a network: about an hour
 #   make night   campaigns with places that fail in every way, RUNS runs: two hours
+#   make stalls  planted bugs and correct systems on hosts that stall, RUNS runs (3) of each: 8 minutes
 #   make findings  the schedules of docs/findings.md, three times each: about 30 minutes
 #   make failover  measure the table of docs/failover.md, on a quiet machine: 80 minutes; goes on where it was
 #   make vms     virtual machines as hosts, with every kind of fault: 40 minutes without KVM
@@ -27,7 +28,7 @@ TESTERS ?= 2
 VENV := .venv
 STAMP := $(VENV)/.installed
 
-.PHONY: run test test-lab test-rest journeys recordings loaded check vms attach bench audit referee seeds search fuzz night findings failover compiled host-packages test-packages clean
+.PHONY: run test test-lab test-rest journeys recordings loaded check vms attach bench audit referee seeds search fuzz night stalls findings failover compiled host-packages test-packages clean
 
 run: $(STAMP) host-packages
 	$(VENV)/bin/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
@@ -103,6 +104,10 @@ RUNS ?= 200
 
 night: $(STAMP) host-packages
 	$(VENV)/bin/python -m tests.night --runs $(RUNS) --results build/night
+
+stalls: RUNS = 3
+stalls: $(STAMP) host-packages test-packages
+	$(VENV)/bin/python -m tests.stalls --runs $(RUNS)
 
 findings: $(STAMP) host-packages test-packages
 	$(VENV)/bin/python -m tests.findings

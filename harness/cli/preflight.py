@@ -70,8 +70,8 @@ def preflight(
       onethrone preflight --plan cluster.toml
 
     The result says which promises held, and how long the cluster had no leader.  The faults: kill, pause and cut off
-    the leader; cut off a follower; stop a follower from hearing the leader; kill all servers at once.  It takes one to
-    five minutes.
+    the leader; cut off a follower; stop a follower from hearing the leader; kill all servers at once.  It takes a few
+    minutes.
     """
     from harness.runs import preflight as flights
     from harness.watch.progress import Progress

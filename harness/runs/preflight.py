@@ -4,7 +4,8 @@ The faults come one after the other, each on an ensemble that has settled: every
 is cut off for longer than the system's bounds, which tests both of them.  The end shows that the ensemble converges
 with all servers.  It is an ordinary run, judged by the same checkers.
 
-The answer is "yes" only if every fault was verified and every promise that the system makes was shown to hold.
+The answer is "yes" only if every fault was verified and no promise that the system makes was broken or left in doubt.
+A promise that no fault put to the test is "not tested", and the first line names it.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ FAULTS = {
 }
 """By the fault's id: what it does, in words, and the fault without its times."""
 
-Held = Literal["yes", "no", "unknown", "not promised"]
+Held = Literal["yes", "no", "unknown", "not tested", "not promised"]
 
 
 class PromiseHeld(msgspec.Struct, frozen=True):
@@ -157,7 +158,11 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     costs = [_cost(name, by_fault.get(name), prepared.left_out.get(name, "")) for name in FAULTS]
     doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out")]
     valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
-    if valid is True:
+    promises = [_held(result) for result in verdict.results if result.name not in REPORTED]
+    untested = [promise.promise for promise in promises if promise.held == "not tested"]
+    if valid is True and untested:
+        summary = f"Every promise that was tested held; not tested: {listed(untested)}"
+    elif valid is True:
         summary = "Yes: every promise held"
     elif valid is False:
         summary = f"No: {listed(verdict.broken)} did not hold"
@@ -169,7 +174,7 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
         summary=summary,
         system=prepared.system,
         hosts=prepared.schedule.servers,
-        promises=[_held(result) for result in verdict.results if result.name not in REPORTED],
+        promises=promises,
         faults=costs,
         run=run,
     )
@@ -178,6 +183,8 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
 def _held(result: Result) -> PromiseHeld:
     if not result.judged:
         return PromiseHeld(result.name, "not promised", PROMISES[result.name])
+    if not result.tested:
+        return PromiseHeld(result.name, "not tested", "; ".join(result.reasons))
     held: dict[Valid, Held] = {True: "yes", False: "no", "unknown": "unknown"}
     first = result.violations[0].message if result.violations else "; ".join(result.reasons)
     return PromiseHeld(result.name, held[result.valid], PROMISES[result.name] if result.valid is True else first)

@@ -127,6 +127,21 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
     assert first.time - began >= 0.3e9
 
 
+def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
+    schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(FREEZE,))
+    record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
+    observer = Observer(record, HOSTS, (), progress)
+    seen = []
+
+    def look(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+        seen.append(observer.faults_in_force)
+        return yes(orders)
+
+    ConductorOnHosts(schedule, look, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress).run()
+    record.close()
+    assert (seen, observer.faults_in_force) == ([True, True], False)
+
+
 def test_the_cut_of_act_one_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
     cut = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
     schedule = Schedule(1, 3, duration_s=60, calm_s=0.0, majority_at_s=0.0, everyone_at_s=60, faults=(cut,))

@@ -89,6 +89,14 @@ def test_the_time_that_all_servers_take_to_start_is_held_against_nobody() -> Non
     assert answer(prepare(PLAN, cold_start=True), verdict("good-run"), [*rounds()[:-1], never]).valid == "unknown"
 
 
+def test_a_promise_that_no_fault_tested_is_not_said_to_have_held() -> None:
+    good = verdict("good-run")
+    results = [msgspec.structs.replace(one, tested=one.name != "stepping-down") for one in good.results]
+    found = answer(prepare(PLAN, cold_start=True), msgspec.structs.replace(good, results=results), rounds())
+    assert [promise.held for promise in found.promises if promise.promise == "stepping-down"] == ["not tested"]
+    assert (found.valid, found.summary) == (True, "Every promise that was tested held; not tested: stepping-down")
+
+
 def test_a_fault_that_never_came_makes_the_answer_unknown() -> None:
     found = answer(prepare(PLAN, cold_start=True), verdict("good-run"), rounds()[1:])
     assert (found.valid, found.summary) == ("unknown", "Unknown: kill the leader: the run ended before it")

@@ -12,6 +12,7 @@ from checker.promises import convergence, stepping_down
 from checker.vocabulary import RunOp
 from harness import UsageError
 from harness.results.run_op import run_value
+from harness.systems import mixed
 from harness.systems.base import Claim, Ensemble, Place, Profile
 from harness.systems.onethrone import Onethrone
 from harness.systems.zookeeper.settings import ZooKeeperSettings
@@ -50,8 +51,25 @@ def test_the_bounds_that_a_run_states_are_those_of_histories_that_state_none(
 
 def test_a_bound_of_the_plan_takes_the_place_of_the_systems_and_of_its_formula() -> None:
     value = run_value("x", 0, Onethrone(ZooKeeperSettings(), THREE), THREE, {"convergence_s": 6.0})
-    assert value["bounds"] == {"convergence_s": 6.0, "stepping_down_s": 4.0}
+    assert value["bounds"] == {"convergence_s": 6.0, "stepping_down_s": 4.0, "boot_s": 15.0, "detection_s": 1.0}
     assert list(value["why"]) == ["stepping-down"]
+
+
+@pytest.mark.parametrize(
+    ("system", "by_host", "boot_s", "complete"),
+    [
+        ("onethrone", {}, 15, True),
+        ("zookeeper", {}, 60, False),
+        ("onethrone", {"n2": "zookeeper"}, 60, False),
+        ("etcd", {}, 30, False),
+    ],
+)
+def test_only_our_own_server_reports_completely_and_the_slowest_boot_counts(
+    system: str, by_host: dict[str, str], boot_s: float, complete: bool
+) -> None:
+    value = run_value("x", 0, mixed.make(system, by_host, None, THREE), THREE)
+    assert (value["bounds"]["boot_s"], value["bounds"]["detection_s"]) == (boot_s, 1.0)
+    assert (value["complete_reports"], "reports_from" in value) == (complete, not complete)
 
 
 def test_what_a_system_does_not_claim_is_not_judged_and_the_reason_stands_beside_it() -> None:
@@ -66,7 +84,7 @@ def test_without_clients_durability_is_not_judged() -> None:
     value = run_value("x", 0, system, THREE)
     assert value["unjudged"] == ["stepping-down", "durability"]
     assert value["why"]["durability"] == "claimless has no client that could write and read"
-    assert value["bounds"] == {"convergence_s": 3.0, "stepping_down_s": 2.0}
+    assert value["bounds"] == {"convergence_s": 3.0, "stepping_down_s": 2.0, "boot_s": 15.0, "detection_s": 1.0}
 
 
 def test_a_system_that_states_no_bound_is_refused() -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from harness import UsageError
 from harness.systems.running import RunningServer
+from harness.systems.unreadable_log import UnreadableLog
 from harness.systems.zookeeper.running import configured
 
 ZOO_CFG = """
@@ -24,7 +25,7 @@ SAYS = "Zookeeper version: 3.8.0\nZxid: 0x{zxid}\nMode: {mode}\nNode count: 5\n"
 
 def server(host: str, sid: str, says: str = "", config: str = ZOO_CFG, **more: object) -> RunningServer:
     files = {"/etc/zoo.cfg": config, "/data/myid": sid + "\n", "/etc/zoo.dynamic": ZOO_CFG}
-    given = {"argv": COMMAND, "listens": frozenset({3888, 2182}), **more}
+    given = {"argv": COMMAND, "listens": frozenset({3888, 2182}), "backlog": list, **more}
     return RunningServer(
         host=host,
         what="zk.service",
@@ -32,7 +33,6 @@ def server(host: str, sid: str, says: str = "", config: str = ZOO_CFG, **more: o
         read=lambda path: files[path].encode(),
         ask=lambda port, text: says if (port, text) == (2182, "srvr") else "",
         log=["true"],
-        backlog=list,
         attach={},
         **given,  # type: ignore[arg-type]
     )
@@ -62,6 +62,35 @@ def test_a_leader_says_its_epoch_and_who_does_not_answer_says_nothing() -> None:
         "a": ("OBSERVING", None),
         "b": ("LEADING", 5),
     }
+
+
+KNOWN = "2026-12-18 15:04:27,965 [myid:1] - INFO  [main:QuorumPeer@1] - "
+UNKNOWN = "15:04:27 | INFO | "
+
+
+@pytest.mark.parametrize(
+    ("log", "sample"),
+    [
+        ([UNKNOWN + "LEADING", UNKNOWN + "Snapshotting"], UNKNOWN + "LEADING"),
+        ([UNKNOWN + "Snapshotting\x1b[0m", ""], UNKNOWN + "Snapshotting [0m"),
+        ([KNOWN + "LOOKING", *[UNKNOWN + "LOOKING"] * 3], UNKNOWN + "LOOKING"),
+    ],
+    ids=["another layout", "quiet", "the layout has changed"],
+)
+def test_a_log_in_an_unknown_layout_is_refused_although_the_server_answers(log: list[str], sample: str) -> None:
+    leader = server("b", "1", SAYS.format(zxid="500000000", mode="leader"), backlog=lambda: log)
+    with pytest.raises(UnreadableLog, match="default layout") as refused:
+        configured(ensemble(b=leader))
+    assert refused.value.what == f"b: what its server reports is not understood, for example: {sample}"
+
+
+@pytest.mark.parametrize(
+    "log",
+    [[], [KNOWN + "Snapshotting", *["[gc] Pause Young"] * 500], [UNKNOWN + "LOOKING", KNOWN + "LOOKING"]],
+    ids=["just rotated", "quiet", "the layout was corrected"],
+)
+def test_a_log_that_gives_no_reason_for_doubt_is_accepted(log: list[str]) -> None:
+    assert configured(ensemble(b=server("b", "1", backlog=lambda: log))).sids["b"] == 1
 
 
 def test_a_role_may_be_in_capitals_as_for_zookeeper() -> None:

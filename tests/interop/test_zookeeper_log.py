@@ -399,6 +399,19 @@ def test_every_recording_tells_a_failover_with_its_reason_and_without_complaints
     assert any("following the leader: java.io.EOFException" in said.more["reason"] for said in server.states)
 
 
+@pytest.mark.parametrize(
+    "layout",
+    [r"\1 \2 \4\5: \3", r"\1 \2  [QuorumPeer[myid=2](plain=[::]:2181)] quorum.\5: \3"],
+    ids=["Hadoop", "HBase"],
+)
+def test_the_layouts_of_hadoop_and_hbase_tell_the_same_as_kafkas(layout: str) -> None:
+    server = Server(2)
+    for line in (Path(__file__).parent / "logs/derived/kafka.log").read_text().splitlines():
+        server.read(re.sub(r"^\[(.*?)\] (\w+) (.*) \(([\w.]+\.)(\w+)\)$", layout, line))
+    told = [(said.role, said.leader, said.epoch, said.established) for said in server.states]
+    assert [one for one, _ in groupby(told)] == TOLD
+
+
 def test_a_stack_trace_with_a_prefix_is_a_complaint_as_well() -> None:
     for prefix in ("zoo1_1  | ", "Dec  8 15:04:28 zoo2 zookeeper[871]: ", "2026-12-18T15:04:28.114184257Z "):
         server = Server(1)

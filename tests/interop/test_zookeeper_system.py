@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import signal
 import time
+from contextlib import closing
 from typing import Any
 
-from harness.systems.base import Ensemble, Place, Said
+from harness.systems.base import Ensemble, Place, Said, status_of
 from harness.systems.zookeeper.log import ZooKeeperLog
 from harness.systems.zookeeper.settings import ZooKeeperSettings
 from harness.systems.zookeeper.system import ZooKeeper
@@ -82,6 +83,14 @@ def established(servers: Servers) -> list[tuple[int, str, dict[str, Any]]]:
                 found.append((op["wall_ns"], host, op["value"]))
             was = op["value"]["established"]
     return sorted(found, key=lambda term: term[0])
+
+
+def test_the_status_of_each_server_names_its_role(zookeeper: Servers) -> None:
+    leader = zookeeper.wait_until_all_serve()
+    for host, system in zookeeper.systems.items():
+        with closing(zookeeper.connect(host)) as connection:
+            (answer,) = status_of(system, host, lambda _: connection, 60.0)
+        assert answer.role == ("LEADING" if host == leader else "FOLLOWING")
 
 
 def test_every_file_of_a_member_names_the_whole_ensemble() -> None:

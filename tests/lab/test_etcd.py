@@ -53,5 +53,11 @@ def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
     assert not [op for op in ops if op.f == "unreadable"]
 
 
+def test_its_status_was_asked_and_names_servers_of_the_run(ops: list[Op]) -> None:
+    answers = [op.value for op in ops if op.f == "status"]
+    assert {"LEADING", "FOLLOWING"} <= {answer["role"] for answer in answers}
+    assert all(("leader" in answer) == (answer["role"] != "LOOKING") for answer in answers)
+
+
 def test_all_servers_have_what_was_acknowledged(ops: list[Op]) -> None:
     assert {op.server for op in ops if (op.f, op.type) == ("read-all", "ok")} == {"n1", "n2", "n3"}

@@ -78,7 +78,8 @@ def test_its_settings_stand_in_its_own_table_and_a_bug_that_they_make_is_found(t
     found = run(tmp_path, 1, "--plan", str(tmp_path / "plan.toml"))
     assert found["valid"] is False
     assert "unique-leader" in found["summary"]
-    assert next(iter(read(Path(found["run"])))).value["bounds"] == {"convergence_s": 6.0, "stepping_down_s": 2.5}
+    bounds = next(iter(read(Path(found["run"])))).value["bounds"]
+    assert bounds == {"convergence_s": 6.0, "stepping_down_s": 2.5, "boot_s": 15.0, "detection_s": 1.2}
 
 
 def test_a_mistake_in_a_plug_in_ends_the_run_with_a_verdict_that_names_it(tmp_path: Path) -> None:

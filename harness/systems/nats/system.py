@@ -61,7 +61,9 @@ ELECTION_S = 9.0
 """Maximum time for which a follower waits for its leader."""
 ELECTION_MIN_S = 4.0
 """Minimum of that time."""
-BOOT_BOUND_S = 30.0
+BOOT_BOUND_S = 120.0
+"""A server reports on its streams only once it has heard from the cluster's leader.  That may take the longest fault of
+a storm, which is a minute, and then three elections."""
 QUORUM_S = 10.0
 """Between two looks of a leader at its quorum, and also the silence after which a follower counts as lost."""
 PING_S = 2.0
