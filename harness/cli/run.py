@@ -24,7 +24,7 @@ from harness.plan import schema as plans
 from harness.plan.file import load
 from harness.plan.hosts import on_hosts
 from harness.plan.settings import with_settings
-from harness.results import exits
+from harness.results import exits, run_op
 from harness.results import folder as folders
 from nemesis.schedule import SEED_MAX
 
@@ -210,6 +210,10 @@ def source_plan(plan_path: Path | None, schedule: Path | None, hosts: str | None
     if not hosts:
         return plan, []
     said = []
+    tested = run_op.tested_in(schedule_file(schedule).parent) if schedule and not source else None
+    if tested is not None and tested != (plan.system, ""):
+        program = f"{tested.system} with the planted bug {tested.bug}" if tested.bug else tested.system
+        said.append(f"{schedule} tested {program}, but has no plan.toml: only --system and --bug say what runs now")
     plan, left_out = _moved(plan, provisioners.parse(hosts))
     if beside is not None:
         if (beside.parent / "simulated.json").exists():

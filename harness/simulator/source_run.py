@@ -55,7 +55,7 @@ class Given(msgspec.Struct, frozen=True):
         if self.of_a_run and bug != self.bug:
             found.append(f"this run tested {_server(self.bug)}; what follows is about {_server(bug)}")
         if self.left_out:
-            found.append(f"the simulator ignores {listed(self.left_out)} of this run's plan")
+            found.append(f"the simulator ignores {listed([*self.left_out])} of this run's plan")
         return found
 
     def knobs_of(self, seed: int) -> Knobs | None:
@@ -78,7 +78,9 @@ def given(path: Path) -> Given:
     try:
         schedule = schedules.load(file)
     except ScheduleError as error:
-        raise UsageError(str(error)) from None
+        replayable = any(file.parent.glob("*/journal.jsonl"))  # such as a run of `explore --servers 2`
+        remedy = f"`onethrone replay {shlex.quote(str(file.parent))}` repeats the run from its journals."
+        raise UsageError(str(error), remedy=remedy if replayable else "") from None
     found = _beside(file.parent, schedule)
     if schedule.duration_s > DURATION_MAX_S:
         raise UsageError(

@@ -161,7 +161,7 @@ def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedEnded | Pau
     if batch.paused is not None:
         worst, runs = batch.paused.so_far, pickle.loads(batch.paused.state)
     else:
-        runs = guided.Search(spec.recipe(seed)) if spec.guided else spec.runs(seed)
+        runs = guided.GuidedSearch(spec.recipe(seed)) if spec.guided else spec.runs(seed)
     for recipe, run in runs:
         reached.update(run.reached)
         worst = worst._replace(

@@ -209,7 +209,9 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
     real = {True: valid.run(), "unknown": without_faults.run(), False: valid._replace(bug="half-quorum").run()}
     assert all(run.valid == verdict for verdict, run in real.items())
     real["raised"] = dataclasses.replace(real[True], failures=["n1: the core failed: KeyError"])
-    monkeypatch.setattr(search, "Search", lambda base: [(RunRecipe(n, 3), real[v]) for n, v in enumerate(verdicts)])
+    monkeypatch.setattr(
+        search, "GuidedSearch", lambda base: [(RunRecipe(n, 3), real[v]) for n, v in enumerate(verdicts)]
+    )
     [ended] = run_batch(Batch(SweepSpec(3, guided=True), (9,))).ended
     assert (ended.seed, ended.valid, ended.runs) == (9, ends_as, runs)
     assert (ended.recipe and ended.recipe.seed) == decided_by

@@ -24,7 +24,7 @@ from harness import UsageError
 from harness.simulator import keeping
 from harness.simulator.branching import RunRecipe
 from harness.simulator.explain import STEPS_MAX
-from harness.simulator.guided.search import Search
+from harness.simulator.guided.search import GuidedSearch
 from harness.simulator.simulated_run import SimulatedRun
 from harness.simulator.source_run import given
 from harness.simulator.sweep import counts_as
@@ -101,7 +101,7 @@ def check_search(seed: int, runs: int, keep: Path) -> Outcome:
     """Checks the first `runs` runs of a guided search.  Those with a problem get a folder in `keep`."""
     outcome = Outcome(Counter(), [])
     with tempfile.TemporaryDirectory() as scratch:
-        for number, (recipe, run) in enumerate(islice(Search(RunRecipe(seed, servers_of(seed))), runs)):
+        for number, (recipe, run) in enumerate(islice(GuidedSearch(RunRecipe(seed, servers_of(seed))), runs)):
             outcome.counts["runs"] += 1
             if problem := counts_as(run)[1] or _not_read_back(run, Path(scratch)):
                 folder = keep / f"guided-{seed}-{number}"

@@ -20,6 +20,7 @@ from harness.plan.file import load
 from harness.plan.schema import Plan
 from harness.plan.settings import with_settings
 from harness.results import files
+from harness.results.extras import optional
 from harness.runs.bisect import page
 from harness.runs.bisect.bisection import FILE, Bisection, ReleaseRun, TriedRelease, outcome_of
 from harness.runs.run import carry_out
@@ -83,8 +84,9 @@ class Trials:
         try:
             text = msgspec.json.format(msgspec.json.encode(self.found.to_dict()), indent=1) + b"\n"
             files.put(self.folder / FILE, text)
-            files.put(self.folder / "report.html", page.render(self.found).encode("utf-8", errors="replace"))
         except OSError as error:
             raise HarnessError(
                 f"{self.folder}: cannot be written: {error.strerror}", remedy="Make room there."
             ) from None
+        with optional(f"{self.folder}: the report cannot be written"):
+            files.put(self.folder / "report.html", page.render(self.found).encode("utf-8", errors="replace"))

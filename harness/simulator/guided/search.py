@@ -52,7 +52,7 @@ class Tactics(NamedTuple):
 USUAL = Tactics()
 
 
-class Search:
+class GuidedSearch:
     """The search of `base.seed`, with the servers, bug and settings of `base`.  Iterating gives the runs that are left.
 
     Their faults are of these `kinds`; without any, each world has its own.  Between two runs a search can be pickled,
@@ -105,5 +105,5 @@ class Search:
 def runs(
     base: RunRecipe, tactics: Tactics = USUAL, kinds: tuple[str, ...] = ()
 ) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
-    """All runs of a `Search`."""
-    return iter(Search(base, tactics, kinds))
+    """All runs of a `GuidedSearch`."""
+    return iter(GuidedSearch(base, tactics, kinds))
