@@ -206,7 +206,7 @@ class _Batch:
         if self.kept.get(key, 0) >= self._plan.retention.failing_seeds:
             return ""
         folder.mkdir()
-        words = [sys.executable, "-m", "harness.campaign.work", str(os.getpid()), "keep", str(folder)]
+        words = [sys.executable, "-P", "-m", "harness.campaign.work", str(os.getpid()), "keep", str(folder)]
         said = subprocess.run(words, input=pickle.dumps(recipe), stdout=subprocess.PIPE, check=True).stdout
         if said:
             raise pickle.loads(said)

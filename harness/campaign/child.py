@@ -40,7 +40,7 @@ class Child:
         self._until = float("inf")
         self._kill_at = float("inf")
         self._doing = ""
-        command = [sys.executable, "-m", WORKER, str(os.getpid()), *words]
+        command = [sys.executable, "-P", "-m", WORKER, str(os.getpid()), *words]
         with (folder / "out").open("wb") as out, (folder / "log").open("ab") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=out, stderr=log, start_new_session=True

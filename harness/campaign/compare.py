@@ -26,7 +26,7 @@ from harness.campaign import figures
 from harness.campaign.coverage import BINS_A_DECADE, Coverage, Lengths
 from harness.campaign.figures import Night
 from harness.campaign.plan import PLAN, WORLDS, CampaignPlan
-from harness.campaign.plan import load as load_plan
+from harness.campaign.plan import read as read_plan
 from harness.campaign.tally import Group, number
 from harness.campaign.verdict import decide
 from harness.runs.failover.baseline import LEVEL, Change, judge
@@ -106,7 +106,7 @@ class _ReadNight:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.plan: CampaignPlan = load_plan(folder / PLAN)
+        self.plan: CampaignPlan = read_plan(folder / PLAN)
         self.found: Night = figures.read(folder)
         self.verdict = decide(self.plan, self.found.tally)
         self.covered = Coverage()

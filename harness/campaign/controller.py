@@ -44,6 +44,7 @@ from harness.campaign.outcome import CountedOutcome
 from harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
 from harness.campaign.tally import DONE, Open, Tally, number
 from harness.campaign.watch import RunWatch, SeedsWatch
+from harness.plan import trust
 from harness.results import exits
 from harness.runs import signals
 
@@ -278,7 +279,7 @@ class Controller:
         hosts = hosts_of(plan, job.place, job.servers)
         run = run_plan(plan, hosts, plan.setting(job.setting), job.mix, job.seed, job.id)
         run = run.replace(ensemble=msgspec.structs.replace(run.ensemble, bug=job.bug))
-        (folder / "plan.toml").write_text(run.to_toml(), encoding="utf-8")
+        trust.write(folder / "plan.toml", run.to_toml())
         return ["command", "run", "--plan", str(folder / "plan.toml"), "--results", str(folder), "--json"]
 
     def _save_spec(self, job: Job, folder: Path) -> None:

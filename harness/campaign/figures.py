@@ -220,7 +220,6 @@ def _load(campaign: Path) -> Sum:
 
 def _save(total: Sum, campaign: Path) -> None:
     path = campaign / SUM
-    path.parent.mkdir(exist_ok=True)
-    half = path.with_name(".sum.half")
-    half.write_bytes(msgspec.json.encode(total))
-    half.replace(path)
+    if not path.parent.is_symlink():  # the night may be anybody's
+        path.parent.mkdir(exist_ok=True)
+        files.put(path, msgspec.json.encode(total))

@@ -36,7 +36,7 @@ import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -53,12 +53,16 @@ REMEDY = "It was changed or damaged: put it back from a copy, or begin a new cam
 _encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(dict[str, Any])
 
+# A journal may be anybody's, and folders of these names are made and removed.
+_Name = Annotated[str, msgspec.Meta(pattern=r"\A[\w-]*\Z")]
+_Below = Annotated[str, msgspec.Meta(pattern=r"\A(\w[\w.-]*(/\w[\w.-]*)*)?\Z")]
+
 
 class Job(msgspec.Struct, omit_defaults=True):
     """Something that a child process does."""
 
-    id: str
-    kind: str
+    id: _Name
+    kind: _Name
     """"hosts" or "simulate", which are runs; "replay" or "shrink", which follow a failing one."""
     place: str
     """An ensemble of hosts, or "simulator"."""
@@ -72,9 +76,9 @@ class Job(msgspec.Struct, omit_defaults=True):
     system: str = ""
     bug: str = ""
     canary: bool = False
-    group: str = ""
+    group: _Name = ""
     """Of failures; what it follows."""
-    run: str = ""
+    run: _Below = ""
     """The folder of the failing run that it follows, in the campaign's."""
     guided: bool = False
     """The batch is a guided search."""

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from checker.counted import counted
 from harness.campaign.plan import PLAN
-from harness.campaign.plan import load as load_plan
+from harness.campaign.plan import read as read_plan
 from harness.campaign.tally import Group, add_up
 from harness.campaign.verdict import CampaignVerdict, decide
 from harness.report.markdown import fenced, text
@@ -17,7 +17,7 @@ from harness.results import version
 
 def of_night(folder: Path) -> str:
     """The Markdown of a campaign's folder.  Raises UsageError."""
-    plan, tally = load_plan(folder / PLAN), add_up(folder)
+    plan, tally = read_plan(folder / PLAN), add_up(folder)
     verdict = decide(plan, tally)
     about = f"Campaign {plan.name}, {_date(tally.began_at)} to {_date(tally.last_at)}."
     parts = [f"## {text(verdict.sentence)}", text(f"{about} Judged by Onethrone {version.full()}.")]

@@ -33,7 +33,7 @@ from harness import UsageError
 from harness.hosts.provision import registry as provisioners
 from harness.hosts.provision.base import HOSTS_MAX, HostSpec
 from harness.hosts.ssh import SshTransport
-from harness.plan import checks, durations, toml
+from harness.plan import checks, durations, toml, trust
 from harness.plan.file import independent
 from harness.plan.hosts import STATE_DIRECTORY, on_hosts, wrong_addresses
 from harness.plan.lines import KeyPath, Problem
@@ -253,9 +253,24 @@ def seconds_of(text: str, where: str) -> float:
     return length_s
 
 
-def load(path: Path) -> CampaignPlan:
-    """Read a plan and check it whole.  Raises UsageError with everything that is wrong, one problem a line."""
+def read(path: Path) -> CampaignPlan:
+    """Read a plan as data, whoever wrote it: nothing is imported, downloaded or executed.  Raises UsageError.
+
+    Its systems are not checked.  A plan that is to be carried out comes from `load`.
+    """
+    unreadable: list[Problem] = []
+    plan = toml.decode(toml.read(path), CampaignPlan, unreadable, as_data=True)
+    toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan, of_runs=False))])
+    return plan
+
+
+def load(path: Path, trusted: trust.Trust = trust.NO_TRUST, *, resumed: Path | None = None) -> CampaignPlan:
+    """Read a plan to carry it out, and check it whole.  See `trust.admit` for the arguments.
+
+    Raises UsageError with everything that is wrong, one problem a line.
+    """
     document = toml.read(path, f"`onethrone campaign --init {path}` writes one.")
+    document = trust.admit(path, document, trusted, resumed=resumed)
     unreadable: list[Problem] = []
     plan = toml.decode(document, CampaignPlan, unreadable)
     if plan.hosts.ssh_config:
@@ -349,7 +364,7 @@ def mixes_of(plan: CampaignPlan, setting: Setting) -> tuple[str, ...]:
 # ---- what cannot be carried out --------------------------------------------------------------------------------------
 
 
-def _problems(plan: CampaignPlan) -> list[Problem]:
+def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
     each = sum(max(1, len(setting.servers)) * max(1, len(mixes_of(plan, setting))) for setting in plan.settings)
     combinations = max(1, len(plan.hosts.ensembles)) * max(1, each)
     if combinations > COMBINATIONS_MAX:
@@ -364,6 +379,8 @@ def _problems(plan: CampaignPlan) -> list[Problem]:
     for number, setting in enumerate(plan.settings, 1):
         problems += _wrong_setting(plan, setting, number)
     problems += _wrong_places(plan)
+    if not of_runs:
+        return problems
     for number, setting in enumerate(plan.settings, 1):
         named = {problem.place for problem in problems}
         problems += [what for what in _wrong_runs(plan, setting, number) if not _is_named(what.place, named)]

@@ -7,6 +7,7 @@ their place whole: whoever looks early sees the campaign as far as it is.
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,7 +19,7 @@ from harness.campaign import coverage, figures, junit
 from harness.campaign.coverage import Coverage, Lengths
 from harness.campaign.figures import Night
 from harness.campaign.plan import HOSTS, PLAN, SIMULATOR, WORLDS, CampaignPlan, simulated
-from harness.campaign.plan import load as load_plan
+from harness.campaign.plan import read as read_plan
 from harness.campaign.tally import Counted, Group
 from harness.campaign.verdict import CampaignVerdict, decide
 from harness.report.columns import visible
@@ -40,7 +41,7 @@ LOW_MS, HIGH_MS = 10.0, 100_000.0
 
 def write(campaign: Path) -> None:
     """Raises UsageError when the campaign's folder cannot be read, OSError when there is no room."""
-    plan = load_plan(campaign / PLAN)
+    plan = read_plan(campaign / PLAN)
     found = figures.read(campaign)
     view = build(campaign, plan, found)
     files.put(campaign / "report.html", render(view).encode("utf-8", errors="replace"))
@@ -65,6 +66,7 @@ def build(campaign: Path, plan: CampaignPlan, found: Night) -> dict[str, Any]:
     return {
         "name": plan.name,
         "campaign": str(campaign),
+        "quoted_folder": shlex.quote(str(campaign)),
         "program": version.full(),
         "systems": sorted(total.systems),
         "verdict": {
@@ -220,12 +222,14 @@ def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.CoverageStretch
     from harness.simulator.run import drawn_for
 
     folder = campaign / "slowest" / str(stretch.seed)
+    if folder.is_symlink() or folder.parent.is_symlink():  # the campaign may be anybody's
+        return ""
     if not (folder / INPUTS).exists():
         knobs = draw_knobs(stretch.seed, plan.mixes[stretch.mix])
         settings = simulated(plan, plan.setting(stretch.setting), stretch.servers)
         schedule, settings = drawn_for(stretch.seed, stretch.servers, settings, knobs)
         folder.mkdir(parents=True, exist_ok=True)
-        schedule.save(folder / "schedule.json")
+        files.put(folder / "schedule.json", schedule.to_json().encode())
         inputs = Inputs(stretch.seed, stretch.servers, "", settings, knobs)
         files.put(folder / INPUTS, msgspec.json.encode(inputs) + b"\n")
     return rerun_command(folder)

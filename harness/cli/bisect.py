@@ -6,6 +6,7 @@ Exit codes: 0 there is an answer, 2 the runs do not give one, 254 wrong input, 2
 from __future__ import annotations
 
 import json
+import shlex
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
@@ -17,10 +18,11 @@ import msgspec
 from checker.names import LIVENESS, SAFETY, current
 from harness import UsageError
 from harness.cli import systems
-from harness.cli.options import OWN_HOSTS, RESULTS, RunPath
-from harness.cli.run import schedule_file, source_plan
+from harness.cli.options import OWN_HOSTS, RESULTS, TRUST, RunPath
+from harness.cli.run import given_trust, schedule_file, source_plan
 from harness.hosts import consent
-from harness.plan import checks
+from harness.plan import checks, trust
+from harness.plan.file import load
 from harness.plan.hosts import host_spec
 from harness.plan.schema import Plan, system_of
 from harness.plan.toml import did_you_mean
@@ -58,6 +60,7 @@ RUNS, RUNS_MAX = 3, 1000
 )
 @click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use existing hosts.")
 @OWN_HOSTS
+@TRUST
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print bisect.json instead of a table.")
@@ -71,6 +74,7 @@ def bisect(
     system: str | None,
     hosts: str | None,
     own_hosts: bool,
+    trusted: bool,
     resume: bool,
     results: Path,
     as_json: bool,
@@ -86,7 +90,7 @@ def bisect(
       onethrone bisect --resume             after a kill, a reboot, or Ctrl-C
     """
     from harness.runs.bisect import bisection
-    from harness.runs.bisect.trials import Trials
+    from harness.runs.bisect.trials import PLAN, Trials
 
     def say(text: str) -> None:
         if not quiet:
@@ -105,21 +109,23 @@ def bisect(
         place = (run or results / NAME / "latest").resolve()
         found = bisection.load(place)
         found.asked = runs or found.asked
+        plan = load(place / PLAN, trust.Trust(trusted), also=_brought(found), resumed=place)
+        plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
         made = folders.RunFolder(place, place.parent.parent)
     else:
         if run is None or versions is None:
             raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")
-        plan, found = _asked(folders.meant(run), versions, install, promise, system, hosts)
+        plan, found = _asked(folders.meant(run), versions, install, promise, system, hosts, trusted)
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
         found.asked = runs or RUNS
-        made = _begun(plan, results)
-    trials = Trials(made.path, found, say)
+        made = _begun(plan, found, results)
+    trials = Trials(made.path, plan, found, say)
     say(f"this bisection is kept in {made.path}")
     try:
         with made.in_progress(has_verdict=False):
             trials.carry_out()
     except BaseException:  # whatever ended it, it can go on
-        say(f"go on with: onethrone bisect --resume {made.path}")
+        say(f"go on with: onethrone bisect --resume {shlex.quote(str(made.path))}")
         raise
     answer = found.answer()
     if as_json:
@@ -131,7 +137,13 @@ def bisect(
 
 
 def _asked(
-    run: Path, versions: str, install: str | None, promise: str | None, system: str | None, hosts: str | None
+    run: Path,
+    versions: str,
+    install: str | None,
+    promise: str | None,
+    system: str | None,
+    hosts: str | None,
+    trusted: bool,
 ) -> tuple[Plan, Bisection]:
     """The plan of every run, and what is to be found out.  Raises UsageError."""
     from harness.runs.bisect.bisection import Bisection, TriedRelease
@@ -141,7 +153,7 @@ def _asked(
     from harness.simulator.source_run import broken_in
 
     file = schedule_file(run)
-    plan, _ = source_plan(None, run, hosts)
+    plan, _ = source_plan(None, run, hosts, given_trust(trusted, hosts, None, system))
     plan = systems.given(plan, system) if system else plan
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), kinds=()))
     under_test = system_of(checks.check(plan, ""))
@@ -187,7 +199,18 @@ def _versions(words: str, system: System, install: str | None) -> list[str]:
     raise UsageError(f"{system.profile().name} has no releases on PyPI: give --install, or another --system")
 
 
-def _begun(plan: Plan, results: Path) -> folders.RunFolder:
+def _brought(found: Bisection) -> list[trust.Brought]:
+    """What bisect.json brings beside the plan: the command that installs a version, and all that goes into it."""
+    if found.installer is None:
+        return []
+    return [
+        trust.Brought("install", found.installer.command),
+        trust.Brought("install.directory", found.installer.directory),
+        trust.Brought("install.versions", ", ".join(release.version for release in found.releases)),
+    ]
+
+
+def _begun(plan: Plan, found: Bisection, results: Path) -> folders.RunFolder:
     """A folder with the plan and the schedule."""
     from harness.runs.bisect.trials import PLAN, SCHEDULE
 
@@ -195,7 +218,7 @@ def _begun(plan: Plan, results: Path) -> folders.RunFolder:
     try:
         (made.path / SCHEDULE).write_bytes(Path(plan.nemesis.schedule).read_bytes())
         nemesis = msgspec.structs.replace(plan.nemesis, schedule=SCHEDULE)
-        (made.path / PLAN).write_text(plan.replace(nemesis=nemesis).to_toml(), encoding="utf-8")
+        trust.write(made.path / PLAN, plan.replace(nemesis=nemesis).to_toml(), _brought(found))
     except OSError as error:
         made.discard()
         raise UsageError(f"{made.path}: no bisection can be kept there: {error.strerror}") from None

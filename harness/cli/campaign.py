@@ -23,7 +23,8 @@ from harness.campaign.template import TEMPLATE
 from harness.campaign.verdict import CampaignVerdict, decide
 from harness.campaign.webhook import url_of
 from harness.cli.durations import Duration
-from harness.cli.options import OWN_HOSTS, RESULTS
+from harness.cli.options import OWN_HOSTS, RESULTS, TRUST
+from harness.plan import trust
 
 DEFAULT = Path("campaign.toml")
 
@@ -33,6 +34,7 @@ DEFAULT = Path("campaign.toml")
 @click.option("--for", "length", metavar="8h", type=Duration(), help="Run for this long. Default: the plan's length.")
 @click.option("--resume", is_flag=True, help="Continue the campaign in FOLDER. Default: the latest one.")
 @OWN_HOSTS
+@TRUST
 @click.option("--init", is_flag=True, help="Write a commented plan to PLAN.toml (default: campaign.toml), and exit.")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
@@ -42,6 +44,7 @@ def campaign(
     length: float | None,
     resume: bool,
     own_hosts: bool,
+    trusted: bool,
     init: bool,
     results: Path,
     as_json: bool,
@@ -60,13 +63,13 @@ def campaign(
         return _init(path or DEFAULT, as_json)
     if resume:
         folder = _folder(path, results)
-        plan = plans.load(folder / PLAN)
+        plan = _resumed(folder, trusted, own_hosts)
         url_of(plan)
         tally = add_up(folder)
         left_s = plan.length_s - tally.active_s if length is None else length
         del tally
     else:
-        plan = _planned(path, length)
+        plan = _planned(path, length, trusted)
         if own_hosts:
             plan = plans.with_consent(plan)
         url_of(plan)
@@ -78,7 +81,25 @@ def campaign(
     return _carry_out(folder, plan, max(0.0, left_s), resume, as_json, quiet)
 
 
-def _planned(path: Path | None, length: float | None) -> plans.CampaignPlan:
+def _resumed(folder: Path, trusted: bool, own_hosts: bool) -> plans.CampaignPlan:
+    """The plan of a campaign that goes on.  With trust or consent it becomes this user's, as its children need."""
+    from harness.hosts import consent
+
+    path = folder / PLAN
+    plan = plans.load(path, trust.Trust(trusted), resumed=folder)
+    if own_hosts:
+        plan = plans.with_consent(plan)
+    elif plan.hosts.allowed != plans.read(path).hosts.allowed:  # it had consent, but not this user's
+        consent.check_all(plans.hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
+    if trusted or own_hosts:
+        try:
+            trust.write(path, plan.to_toml())
+        except OSError as error:
+            raise UsageError(f"it cannot be written: {error.strerror}", where=str(path)) from None
+    return plan
+
+
+def _planned(path: Path | None, length: float | None, trusted: bool) -> plans.CampaignPlan:
     """The plan of a new campaign."""
     import msgspec
 
@@ -87,7 +108,8 @@ def _planned(path: Path | None, length: float | None) -> plans.CampaignPlan:
             f"no plan is named, and there is no {DEFAULT} here",
             remedy="Write a plan with `onethrone campaign --init`, or give --for 1h to run the default plan that long.",
         )
-    plan = plans.CampaignPlan() if path is None and not DEFAULT.exists() else plans.load(path or DEFAULT)
+    default = path is None and not DEFAULT.exists()
+    plan = plans.CampaignPlan() if default else plans.load(path or DEFAULT, trust.Trust(trusted))
     if length is not None:
         plan = msgspec.structs.replace(plan, length=f"{length:g}s")
     return plan
@@ -100,7 +122,7 @@ def _begin(plan: plans.CampaignPlan, results: Path) -> Path:
     made = folders.create(results.resolve(), plan.name)
     try:
         (made.path / "runs").mkdir()
-        (made.path / PLAN).write_text(plan.to_toml(), encoding="utf-8")
+        trust.write(made.path / PLAN, plan.to_toml())
         (made.path / journal.FILE).touch()  # whoever follows a link to a campaign finds its journal
         made.begin()
     except OSError as error:

@@ -21,7 +21,7 @@ import click
 from checker.counted import counted
 from harness import HarnessError, UsageError
 from harness.cli.durations import Duration
-from harness.cli.options import RESULTS, dask_workers
+from harness.cli.options import RESULTS, TRUST, dask_workers
 from harness.explore import workers
 from harness.explore.ensemble import Ensembles, ExplorationBounds
 from harness.explore.retelling import NAME, Retelling, keep
@@ -79,6 +79,7 @@ def _size(size: int) -> str:
 @click.option(
     "--resume", metavar="FILE", type=click.Path(path_type=Path), help="Continue an exploration that was stopped."
 )
+@TRUST
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
@@ -97,6 +98,7 @@ def explore(
     jobs: int,
     scheduler: str | None,
     resume: Path | None,
+    trusted: bool,
     results: Path,
     as_json: bool,
     quiet: bool,
@@ -122,7 +124,7 @@ def explore(
     place = _place(jobs, scheduler, quiet)
     try:
         if resume is not None:
-            exploration = _load(resume, place, reorderings)
+            exploration = _load(resume, place, reorderings, trusted)
         else:
             bounds = ExplorationBounds(servers, crashes, partitions, epochs, writes)
             exploration = Exploration(Ensembles(bounds, bugs.load(bug) if bug else Server, bug), place)
@@ -155,9 +157,9 @@ def _is_given(ctx: click.Context, name: str) -> bool:
     return ctx.get_parameter_source(name) not in (None, click.core.ParameterSource.DEFAULT)
 
 
-def _load(file: Path, place: Place, reorderings: int | None) -> Exploration:
+def _load(file: Path, place: Place, reorderings: int | None, trusted: bool) -> Exploration:
     try:
-        exploration = Exploration.load(file, place)
+        exploration = Exploration.load(file, place, trusted=trusted)
     except OSError as error:
         raise UsageError(f"{file}: cannot be read: {error.strerror}") from None
     if reorderings is not None and reorderings < exploration.reorderings:

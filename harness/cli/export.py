@@ -147,7 +147,7 @@ def _destination(out: Path | None) -> Iterator[IO[bytes]]:
         with out.open("wb") as file:
             yield file
         return
-    temporary = out.with_name(f".{out.name}.{os.getpid()}")
+    temporary = files.unfinished(out)
     try:
         with temporary.open("wb") as file:
             yield file

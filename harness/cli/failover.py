@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,13 +13,14 @@ import msgspec
 
 from harness import UsageError
 from harness.cli import systems
-from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG
+from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
 from harness.hosts import consent
 from harness.hosts.provision import registry as provisioners
 from harness.hosts.ssh import SshTransport
 from harness.plan.hosts import HostsPlan, on_hosts
 from harness.plan.schema import Plan, system_of
 from harness.plan.settings import with_settings
+from harness.plan.trust import Trust
 from harness.results import exits
 from harness.results import folder as folders
 from harness.systems import registry
@@ -61,6 +63,7 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS
+@TRUST
 @click.option(
     "--baseline",
     metavar="FILE",
@@ -82,6 +85,7 @@ def failover(
     ssh_config: Path | None,
     ssh: SshTransport | None,
     own_hosts: bool,
+    trusted: bool,
     baseline: Path | None,
     resume: bool,
     results: Path,
@@ -109,7 +113,7 @@ def failover(
         if given := [name for name in _OF_THE_BEGINNING if ctx.get_parameter_source(name) is _GIVEN]:
             raise UsageError(f"--resume goes on with the same {given[0]}: leave it out")
         place = _latest(folder, results)
-        plan = plan_in(place, rounds)
+        plan = plan_in(place, rounds, Trust(trusted))
     elif folder is not None:
         raise UsageError(f"{folder}: a folder is given without --resume")
     else:
@@ -129,7 +133,7 @@ def failover(
         with made.in_progress(has_verdict=False):
             found = Measurement(made.path, plan, progress, before).carry_out()
     except BaseException:  # whatever ended it, it can go on
-        progress.say(f"go on with: onethrone failover --resume {made.path}")
+        progress.say(f"go on with: onethrone failover --resume {shlex.quote(str(made.path))}")
         raise
     if as_json:
         click.echo(json.dumps(json.loads((made.path / figures.FILE).read_bytes()) | {"folder": str(made.path)}))

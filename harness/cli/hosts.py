@@ -13,7 +13,7 @@ from msgspec.structs import replace as replace_fields
 from checker.counted import counted
 from harness import UsageError
 from harness.cli.heal import heal, named
-from harness.cli.options import SSH, SSH_CONFIG
+from harness.cli.options import SSH, SSH_CONFIG, TRUST
 from harness.hosts.provision import registry
 from harness.hosts.provision.base import Hosts, HostSpec, Provisioner, Standing
 from harness.hosts.ssh import SshTransport
@@ -44,6 +44,7 @@ def hosts() -> None:
     help="Check the hosts of a run's plan, for its system. Default: the ports of our own server.",
 )
 @SSH
+@TRUST
 @click.option("--accept-new", is_flag=True, help="Accept and save unknown host keys instead of refusing them.")
 @JSON
 def check(
@@ -51,6 +52,7 @@ def check(
     ssh_config: Path | None,
     plan_path: Path | None,
     ssh: SshTransport | None,
+    trusted: bool,
     accept_new: bool,
     as_json: bool,
 ) -> int:
@@ -64,6 +66,7 @@ def check(
       onethrone hosts check --hosts lab:3
       onethrone hosts check --plan nightly.toml
     """
+    from harness.cli.run import given_trust
     from harness.hosts.check import render
     from harness.hosts.cluster import check_together
     from harness.plan import checks, toml
@@ -71,7 +74,7 @@ def check(
     from harness.plan.file import load
     from harness.plan.hosts import host_spec, on_hosts
 
-    plan = load(plan_path) if plan_path else plans.Plan()
+    plan = load(plan_path, given_trust(trusted, words, ssh_config)) if plan_path else plans.Plan()
     if plan_path and not words:
         spec = host_spec(plan.hosts)
         spec = replace(spec, ssh_config=ssh_config or spec.ssh_config)

@@ -45,6 +45,15 @@ OWN_HOSTS = click.option(
     help="Allow faults on hosts that Onethrone did not make. You confirm that you have the owner's permission.",
 )
 
+TRUST = click.option(
+    "--trust",
+    "trusted",
+    is_flag=True,
+    allow_from_autoenv=False,
+    help="Use the code, commands and SSH configuration of a run that you did not make here. Without this option they "
+    "are listed, and not run.",
+)
+
 
 class Seconds(click.FloatRange):
     """A finite number of seconds: `nan` is within any range that `click.FloatRange` knows."""
@@ -78,7 +87,7 @@ class RunPath(click.Path):
             return path
         from harness.results import packed
 
-        known = path.with_suffix("").exists()
+        known = packed.folder_of(path).exists()
         folder = packed.unpack(path)
         if not known:
             click.echo(f"onethrone: unpacked into {folder}", err=True)

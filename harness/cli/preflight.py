@@ -9,8 +9,8 @@ import click
 import msgspec
 
 from harness.cli import systems
-from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG
-from harness.cli.run import source_plan
+from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
+from harness.cli.run import given_trust, source_plan
 from harness.hosts import consent
 from harness.hosts.ssh import SshTransport
 from harness.plan import checks
@@ -29,6 +29,7 @@ NAME = "preflight"
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS
+@TRUST
 @click.option(
     "--system",
     metavar="NAME",
@@ -56,6 +57,7 @@ def preflight(
     ssh_config: Path | None,
     ssh: SshTransport | None,
     own_hosts: bool,
+    trusted: bool,
     system: str | None,
     changes: tuple[str, ...],
     cold_start: bool | None,
@@ -76,7 +78,7 @@ def preflight(
     from harness.runs import preflight as flights
     from harness.watch.progress import Progress
 
-    plan, said = source_plan(plan_path, None, hosts)
+    plan, said = source_plan(plan_path, None, hosts, given_trust(trusted, hosts, ssh_config, system))
     reached = msgspec.structs.replace(
         plan.hosts, ssh_config=str(ssh_config or plan.hosts.ssh_config), ssh=ssh or plan.hosts.ssh
     )

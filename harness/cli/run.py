@@ -14,14 +14,14 @@ from checker.counted import counted
 from harness import UsageError
 from harness.cli import systems
 from harness.cli.durations import Duration
-from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, RunPath
+from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST, RunPath
 from harness.hosts import consent
 from harness.hosts.provision import registry as provisioners
 from harness.hosts.provision.base import HostSpec
 from harness.hosts.ssh import SshTransport
-from harness.plan import checks
+from harness.plan import checks, toml, trust
 from harness.plan import schema as plans
-from harness.plan.file import load
+from harness.plan.file import load, read
 from harness.plan.hosts import on_hosts
 from harness.plan.settings import with_settings
 from harness.results import exits, run_op
@@ -37,6 +37,7 @@ from nemesis.schedule import SEED_MAX
 @SSH_CONFIG
 @SSH
 @OWN_HOSTS
+@TRUST
 @click.option("--allow-host-clock", is_flag=True, help="Allow the fault host-clock, which sets the hosts' own clocks.")
 @click.option(
     "--max-down",
@@ -102,6 +103,7 @@ def run(
     ssh_config: Path | None,
     ssh: SshTransport | None,
     own_hosts: bool,
+    trusted: bool,
     allow_host_clock: bool,
     max_down: int | None,
     never: tuple[str, ...],
@@ -133,7 +135,11 @@ def run(
     from harness.watch.progress import Progress
 
     schedule = folders.meant(schedule) if schedule is not None else None  # `latest` may move while we read
-    plan, said = source_plan(plan_path, schedule, hosts)
+    stance = given_trust(trusted, hosts, ssh_config, system)
+    foreign = _untrusted(plan_path, schedule, hosts, stance) if dry_run else None
+    if foreign and any(item.reaches_plug_in for item in foreign.brought):
+        return _dry_run_unloaded(foreign, schedule, as_json)
+    plan, said = source_plan(plan_path, schedule, hosts, stance._replace(granted=trusted or dry_run))
     plan = _reached(plan, ssh_config, ssh)
     if allow_host_clock:
         plan = plan.replace(hosts=msgspec.structs.replace(plan.hosts, allow_host_clock=True))
@@ -162,7 +168,7 @@ def run(
     plan = with_settings(plan, changes)
     plan = _checked(plan.replace(name=_name(name) or plan.name), plan_path or "")
     if dry_run:
-        return _dry_run(plan, as_json)
+        return _dry_run(plan, as_json, foreign is not None)
     plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
 
     if plan.ensemble.bug:
@@ -188,16 +194,55 @@ def _reached(plan: plans.Plan, ssh_config: Path | None, ssh: SshTransport | None
     return plan.replace(hosts=msgspec.structs.replace(plan.hosts, ssh=ssh)) if ssh else plan
 
 
-def _dry_run(plan: plans.Plan, as_json: bool) -> int:
+def _dry_run(plan: plans.Plan, as_json: bool, foreign: bool) -> int:
     """Print what a run would do; as JSON the schedule, as --schedule takes it."""
     from harness.runs import dry_run
 
-    found = dry_run.dry_run(plan)
+    found = dry_run.dry_run(plan, foreign=foreign)
     click.echo(found.schedule.to_json() if as_json else found.text)
     return exits.VALID
 
 
-def source_plan(plan_path: Path | None, schedule: Path | None, hosts: str | None) -> tuple[plans.Plan, list[str]]:
+def _untrusted(
+    plan_path: Path | None, schedule: Path | None, hosts: str | None, stance: trust.Trust
+) -> trust.Untrusted | None:
+    """Why a real run would be refused without --trust; None if it would not."""
+    source = plan_path or (schedule and _plan_beside(schedule, needed=not hosts))
+    try:
+        if source:
+            trust.admit(source, toml.read(source), stance._replace(granted=False), of_run=plan_path is None, quiet=True)
+    except trust.Untrusted as untrusted:
+        return untrusted
+    return None
+
+
+def _dry_run_unloaded(untrusted: trust.Untrusted, schedule: Path | None, as_json: bool) -> int:
+    """The same for a foreign plan whose system cannot be made without running what the plan brings."""
+    from harness.runs import dry_run
+
+    plan = read(untrusted.path)
+    if schedule is not None:
+        plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(schedule_file(schedule))))
+    found, text = dry_run.without_system(plan, untrusted)
+    if as_json and found is None:
+        raise untrusted
+    click.echo(found.to_json() if as_json and found else text)
+    return exits.VALID
+
+
+def given_trust(trusted: bool, hosts: str | None, ssh_config: Path | None, system: str | None = None) -> trust.Trust:
+    """What the options say about a foreign plan: whether it is trusted, and which of its keys they replace."""
+    replaced = ["hosts.ssh_config"] if ssh_config or hosts else []
+    if hosts:
+        replaced += ["hosts.make", "hosts.names", *(["hosts.outside"] if provisioners.parse(hosts).made else [])]
+    if system and systems.ensembles(system)[0].default:
+        replaced += ["system", "hosts.systems"]
+    return trust.Trust(trusted, tuple(replaced))
+
+
+def source_plan(
+    plan_path: Path | None, schedule: Path | None, hosts: str | None, trusted: trust.Trust = trust.NO_TRUST
+) -> tuple[plans.Plan, list[str]]:
     """The plan that the options change: the one that is given, or that of the schedule's run; and what to say of it."""
     if not (plan_path or schedule or hosts):
         raise UsageError(
@@ -206,7 +251,7 @@ def source_plan(plan_path: Path | None, schedule: Path | None, hosts: str | None
         )
     beside = None if plan_path or schedule is None else _plan_beside(schedule, needed=not hosts)
     source = plan_path or beside
-    plan = load(source) if source else plans.Plan()
+    plan = load(source, trusted, of_run=beside is not None) if source else plans.Plan()
     if not hosts:
         return plan, []
     said = []

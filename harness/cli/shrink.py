@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -22,7 +23,7 @@ from checker.counted import counted
 from checker.names import current
 from harness import UsageError
 from harness.cli.durations import Duration
-from harness.cli.options import OWN_HOSTS, RESULTS, RunPath
+from harness.cli.options import OWN_HOSTS, RESULTS, TRUST, RunPath
 from harness.cli.run import schedule_file
 from harness.hosts import consent
 from harness.plan import schema as plans
@@ -70,6 +71,7 @@ NAME = "shrunk"
     " This takes a few seconds.",
 )
 @OWN_HOSTS
+@TRUST
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
@@ -85,6 +87,7 @@ def shrink_command(
     failures: int,
     explain: bool,
     own_hosts: bool,
+    trusted: bool,
     results: Path,
     as_json: bool,
     quiet: bool,
@@ -111,7 +114,7 @@ def shrink_command(
 
     if failures > tries:
         raise UsageError(f"--failures {failures} needs --tries {failures} or more")
-    plan, planted = _plan_on_hosts(run), "" if bug == "none" else bug
+    plan, planted = _plan_on_hosts(run, trusted), "" if bug == "none" else bug
     if plan is not None and bug is not None:
         raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
     if plan is not None:
@@ -160,7 +163,7 @@ def shrink_command(
             click.echo(line)
         click.echo(report_in(shrunk.folder) or shrunk.folder)
         click.echo(f"test:  {shrunk.test}")
-        click.echo(f"again: onethrone simulate --schedule {shrunk.folder}")
+        click.echo(f"again: onethrone simulate --schedule {shlex.quote(str(shrunk.folder))}")
     return exits.HARNESS_FAILED if shrunk.interrupted else exits.VALID
 
 
@@ -201,16 +204,20 @@ def _explained(shrunk: Shrunk, jobs: int) -> Explained | None:
     return None
 
 
-def _plan_on_hosts(run: Path) -> Plan | None:
+def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
     """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
     from harness.plan import checks
-    from harness.plan.file import load
+    from harness.plan.file import load, read
+    from harness.plan.trust import Trust
     from harness.systems import registry
 
     file = (run if run.is_dir() else run.parent) / "plan.toml"
     if not file.is_file():
         return None
-    plan = checks.check(load(file), file)
+    plan = read(file)
+    if {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:  # the simulator needs nothing that it brings
+        return None
+    plan = checks.check(load(file, Trust(trusted), of_run=True), file)
     return None if registry.simulated(plans.system_name(plan)) else plan
 
 
@@ -243,7 +250,7 @@ def _on_hosts(
         faults, runs = counted(shrunk.faults_before, "fault"), counted(shrunk.runs, "run")
         click.echo(f"{faults} -> {shrunk.faults}: {shrunk.promise} is broken, after {runs} in {shrunk.took_s:g} s")
         click.echo(report_in(folder / "failing") or folder / "failing")
-        click.echo(f"again: onethrone run --schedule {folder}")
+        click.echo(f"again: onethrone run --schedule {shlex.quote(str(folder))}")
     return exits.HARNESS_FAILED if shrunk.interrupted else exits.VALID
 
 

@@ -11,7 +11,7 @@ with one reordering, with two ...; and when no state is left, for every order.
     few states are also followed on the way there.
 3.  What looks wrong is given to `confirm`, which judges the run.  If no promise is broken, the search goes on.
 4.  `save` writes all that the search knows, and `load` goes on with it, on any number of shards.  Python's pickle does
-    both: load only your own.
+    both, and can run anything.  So the file has a checksum, and this user's seal on that (`harness.results.origin`).
 
 How likely is it that a state was taken for another one?  With n states, less than n^2 / 2^65: one in four million for
 three million states.  For the states of single servers, which are far fewer, it is n^2 / 2^61.
@@ -19,10 +19,9 @@ three million states.  For the states of single servers, which are far fewer, it
 
 from __future__ import annotations
 
+import hashlib
 import math
 import pickle
-import struct
-import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import IO, Any, NamedTuple
@@ -32,14 +31,13 @@ from harness.explore.ensemble import USUAL, Ensembles, State
 from harness.explore.shard import ASKED_MAX, SHARED, Holding, Mail, Shard, Suspicion, memory, version
 from harness.explore.waiting import CONVERGENCE_MS, NEVER_MS, STEPS_MAX, follow
 from harness.explore.workers import Shards, in_this_process
-from harness.results import files
+from harness.results import files, origin
 
 ROUND = 1_000
 """Maximum number of states that a shard looks at in one round.  Between rounds the search can be stopped."""
 _SAMPLED_EVERY = 64
 """Steps of depth between two samples of waits for a leader."""
-_CRC_RESIDUE = 0x2144DF1C
-"""The CRC-32 of any bytes that end with their own CRC-32, as a saved exploration does."""
+_DIGEST_BYTES = hashlib.sha256().digest_size
 
 Confirm = Callable[[list[int]], bool]
 """Is given the choices of a way that looks wrong, for `Ensembles.way`; says whether it broke a promise."""
@@ -226,10 +224,10 @@ class Exploration:
 
     def save(self, path: Path) -> None:
         """Writes all of it, or nothing.  Raises OSError."""
-        making = path.with_name(path.name + ".new")
+        making = files.unfinished(path)
         try:
             with making.open("w+b") as file:
-                file.write(_begin())
+                body_at = file.write(_begin() + bytes(_DIGEST_BYTES + origin.SEAL_BYTES))
                 pickle.dump((self.ensembles.anew(), {name: getattr(self, name) for name in _SAVED}), file)
                 for index in range(self.shards):
                     first = True
@@ -237,15 +235,17 @@ class Exploration:
                         pickle.dump(piece, file)
                         first = False
                 pickle.dump(None, file)
+                file.seek(body_at)
+                digest = _digest(file)
                 file.seek(0)
-                file.write(struct.pack("<I", _crc(file)))
+                file.write(_begin() + digest + origin.seal(digest))
             making.replace(path)
         finally:
             making.unlink(missing_ok=True)
 
     @staticmethod
-    def load(path: Path, place: Place = in_this_process) -> Exploration:
-        """Raises OSError, and UsageError for a file that this version did not write."""
+    def load(path: Path, place: Place = in_this_process, *, trusted: bool = False) -> Exploration:
+        """Raises OSError, and UsageError for a file of another version, or of another user unless it is `trusted`."""
         with files.open_file(path, buffering=-1) as file:
             begin = _begin()
             if file.read(len(begin)) != begin:
@@ -254,10 +254,17 @@ class Exploration:
                     where=str(path),
                     remedy="Explore again from the start.",
                 )
-            file.seek(0)
-            if _crc(file) != _CRC_RESIDUE:  # damaged bytes can make pickle do anything
+            digest, seal = file.read(_DIGEST_BYTES), file.read(origin.SEAL_BYTES)
+            body_at = file.tell()
+            if _digest(file) != digest:  # damaged bytes can make pickle do anything
                 raise UsageError("the file is cut off or damaged", where=str(path), remedy="Explore again.")
-            file.seek(len(begin))
+            if not trusted and seal != origin.seal(digest):
+                raise UsageError(
+                    "you did not save this exploration here, and it is a Python pickle, which can run any code",
+                    where=str(path),
+                    remedy="It was not loaded. If you trust whoever made it, add --trust.",
+                )
+            file.seek(body_at)
             ensembles, figures = pickle.load(file)
             exploration = Exploration(ensembles, place)
             vars(exploration).update(figures)
@@ -283,12 +290,12 @@ def _delivered(sent: list[Mail]) -> list[Mail]:
     return [[*packets] for packets in zip(*sent, strict=True)]
 
 
-def _crc(file: IO[bytes]) -> int:
-    """The CRC-32 of the rest of the file."""
-    crc = 0
+def _digest(file: IO[bytes]) -> bytes:
+    """The SHA-256 of the rest of the file."""
+    digest = hashlib.sha256()
     while piece := file.read(1 << 20):
-        crc = zlib.crc32(piece, crc)
-    return crc
+        digest.update(piece)
+    return digest.digest()
 
 
 def _begin() -> bytes:

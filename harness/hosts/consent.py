@@ -4,7 +4,8 @@ The rules:
 
 1.  Hosts that Onethrone made are its own: for one run, or with `onethrone hosts up`.
 2.  Any other host has to stand in `[hosts] allowed` of the plan.  The option --yes-i-own-these-hosts puts all hosts of
-    a command there, so a run that is repeated from its folder has the consent of the first.
+    a command there, so a run that is repeated from its folder has the consent of the first.  A copy of that folder has
+    none (`harness.plan.trust`).
 3.  Whatever runs servers or faults on hosts gets them from `harness.hosts.cluster`, which asks here.  To look at hosts,
     and to heal them, takes no consent.
 """

@@ -8,26 +8,50 @@ from pathlib import Path
 
 import msgspec
 
-from harness.plan import checks, toml
+from harness.plan import checks, toml, trust
 from harness.plan.lines import KeyPath, Problem
 from harness.plan.schema import Plan
+from harness.plan.trust import NO_TRUST, Brought, Trust
 from harness.systems import registry
 
 _VOTERS = ("observers", "groups", "weights")
 
 
-def load(path: Path) -> Plan:
-    """Read a plan; a relative schedule or SSH config in it is relative to its own folder.  Raises UsageError.
+def read(path: Path) -> Plan:
+    """Read a plan as data, whoever wrote it: nothing is imported or executed.  Raises UsageError.
+
+    The result is for looking at.  A plan that is to be carried out comes from `load`.
+    """
+    problems: list[Problem] = []
+    plan = toml.decode(toml.read(path), Plan, problems, as_data=True)
+    toml.refuse(path, problems)
+    return _with_paths(plan, path)
+
+
+def load(
+    path: Path,
+    trusted: Trust = NO_TRUST,
+    *,
+    of_run: bool = False,
+    also: Iterable[Brought] = (),
+    resumed: Path | None = None,
+) -> Plan:
+    """Read a plan to carry it out, and import its plug-in.  Raises UsageError; see `trust.admit` for the arguments.
 
     A plan of which every key could be read is not checked yet (`harness.plan.checks`): options of the command line may
     still change it.
     """
     problems: list[Problem] = []
-    document = toml.read(path)
+    document = trust.admit(path, toml.read(path), trusted, of_run=of_run, also=also, resumed=resumed)
     plan = toml.decode(document, Plan, problems)
     if problems:
         found = independent(problems, checks.problems(plan))
         toml.refuse(path, [*problems, *(what for what in found if "hosts" in document or what.place != ("hosts",))])
+    return _with_paths(plan, path)
+
+
+def _with_paths(plan: Plan, path: Path) -> Plan:
+    """A relative schedule or SSH config is relative to the plan's own folder."""
     here = path.resolve().parent
 
     def beside(value: str) -> str:
@@ -39,17 +63,17 @@ def load(path: Path) -> Plan:
     )
 
 
-def save(plan: Plan, path: Path) -> None:
+def save(plan: Plan, path: Path, also: Iterable[Brought] = ()) -> None:
     """Write a plan.  A file that describes its system is copied beside it, so that their folder is all that it needs.
 
-    Raises OSError.
+    The plan counts as this user's own from now on (`trust.write`).  Raises OSError.
     """
     if plan.system.endswith(registry.FILE):
         kept = path.parent / Path(plan.system).name
         if not (kept.exists() and kept.samefile(plan.system)):
             shutil.copy(plan.system, kept)
         plan = plan.replace(system=kept.name, system_settings=registry.load(plan.system).Settings())
-    path.write_text(plan.to_toml(), encoding="utf-8")
+    trust.write(path, plan.to_toml(), also)
 
 
 def independent(unreadable: Iterable[Problem], found: Iterable[Problem]) -> Iterator[Problem]:

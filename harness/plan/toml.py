@@ -54,7 +54,7 @@ def read(path: Path, remedy: str = "", *, what: str = "plan") -> dict[str, Any]:
         for number, line in enumerate(text.split("\n"), 1):
             if line.count(".") > DOTS_MAX:
                 raise UsageError(f"{path}: cannot be read as a {what}: line {number} has more than {DOTS_MAX} dots")
-        return _with_files(tomllib.loads(text), path.parent)
+        return with_files(tomllib.loads(text), path.parent)
     except FileNotFoundError:
         raise UsageError(f"{path}: there is no such {what}", remedy=remedy) from None
     except OSError as error:
@@ -72,7 +72,7 @@ def read(path: Path, remedy: str = "", *, what: str = "plan") -> dict[str, Any]:
         raise UsageError(f"{path}: cannot be read as a {what}: a number or a date in it is out of range") from None
 
 
-def _with_files(document: dict[str, Any], folder: Path) -> dict[str, Any]:
+def with_files(document: dict[str, Any], folder: Path) -> dict[str, Any]:
     """The document, with the absolute paths of files that describe its systems; they are relative to `folder`."""
     settings = document.get("settings")
     for table in (document, *(settings if isinstance(settings, list) else ())):
@@ -115,20 +115,25 @@ def hints_of(kind: type, *, ranges: bool = False) -> Mapping[str, Any]:
     return get_type_hints(kind, include_extras=ranges)
 
 
-def decode(document: dict[str, Any], kind: type[Table], problems: list[Problem], at: str = "") -> Table:
+def decode(
+    document: dict[str, Any], kind: type[Table], problems: list[Problem], at: str = "", *, as_data: bool = False
+) -> Table:
     """A table of a document as `kind`.  `problems` says of each key what is wrong; such a key has its default.
 
     `at` is the name of the table.  A key whose type is a table, or a list of them, is decoded in the same way.
+    `as_data`: a system that is not installed is neither imported nor read; it keeps its name, and loses its settings.
     """
     hints = dict(hints_of(kind))
     if SETTINGS in hints:
-        parts = _with_system(document, hints, problems, at)
+        parts = _with_system(document, hints, problems, at, as_data)
     else:
-        parts = _parts(document, hints, problems, at)
+        parts = _parts(document, hints, problems, at, as_data)
     return kind(**parts)
 
 
-def _parts(document: dict[str, Any], hints: Mapping[str, Any], problems: list[Problem], at: str) -> dict[str, Any]:
+def _parts(
+    document: dict[str, Any], hints: Mapping[str, Any], problems: list[Problem], at: str, as_data: bool = False
+) -> dict[str, Any]:
     parts: dict[str, Any] = {}
     for key, value in document.items():
         if key not in hints:
@@ -138,9 +143,9 @@ def _parts(document: dict[str, Any], hints: Mapping[str, Any], problems: list[Pr
         within = f"{at}.{key}" if at else key
         members = get_args(hint)
         if _is_table(hint) and isinstance(value, dict):
-            parts[key] = decode(value, hint, problems, within)
+            parts[key] = decode(value, hint, problems, within, as_data=as_data)
         elif members and _is_table(members[0]) and isinstance(value, list) and all(isinstance(v, dict) for v in value):
-            tables = (decode(v, members[0], problems, f"{within} {n}") for n, v in enumerate(value, 1))
+            tables = (decode(v, members[0], problems, f"{within} {n}", as_data=as_data) for n, v in enumerate(value, 1))
             parts[key] = tuple(tables)
         else:
             try:
@@ -172,7 +177,9 @@ def _is_huge(value: Any) -> bool:
     return isinstance(value, int) and abs(value) >= 10**100
 
 
-def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list[Problem], at: str) -> dict[str, Any]:
+def _with_system(
+    document: dict[str, Any], hints: dict[str, Any], problems: list[Problem], at: str, as_data: bool
+) -> dict[str, Any]:
     """The parts of a table that names a system: `system`, its settings, and the rest."""
     del hints[SETTINGS], hints[SYSTEM]
     rest = {key: value for key, value in document.items() if key not in (SYSTEM, ENSEMBLE)}
@@ -183,7 +190,10 @@ def _with_system(document: dict[str, Any], hints: dict[str, Any], problems: list
     try:
         if name:
             name, table = _expand(name, table, parts, hints)
-        settings = registry.load(name).Settings if name else None
+        if as_data and name and name not in registry.names():
+            parts[SYSTEM] = name
+        elif name:
+            settings = registry.load(name).Settings
     except UsageError as error:
         problems.append(Problem(at, SYSTEM, str(error)))
     of_settings = hints_of(settings) if settings is not None else {}
@@ -220,7 +230,7 @@ def _expand(
     """
     default, by_host = notation.parse_ensemble(text)
     name, version, settings = default or notation.SystemSpec(registry.DEFAULT)
-    if version:
+    if version and name in registry.names():
         registry.of_release(None, name, version)
     inline = notation.settings_table(settings) | ({"version": version} if version else {})
     if twice := sorted(inline.keys() & table.keys()):

@@ -6,6 +6,7 @@ Whatever came from a host is text there: it makes no heading, no link, and calls
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
@@ -58,7 +59,7 @@ def again(path: Path) -> str:
     name = packed.name_of(folder)
     return (
         f"**Run it again** with the attached file, which `onethrone pack` makes of the run's folder:\n\n"
-        f"{fenced([f'$ {rerun_command(folder, name)}', f'$ onethrone report {name}'], 'console')}"
+        f"{fenced([f'$ {rerun_command(folder, name)}', f'$ onethrone report {shlex.quote(name)}'], 'console')}"
     )
 
 

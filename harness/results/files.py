@@ -10,7 +10,8 @@ What we write in one piece is there as a whole or not at all (`put`).
 from __future__ import annotations
 
 import errno
-import os
+import secrets
+from collections.abc import Iterator
 from pathlib import Path
 
 from checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
@@ -35,9 +36,22 @@ def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
     return b"".join(parts)
 
 
+def walk(folder: Path) -> Iterator[Path]:
+    """Everything below a folder, at any depth, without following links.  Raises OSError."""
+    waiting = [folder]
+    while waiting:
+        for path in waiting.pop().iterdir():
+            yield path
+            if not path.is_symlink() and path.is_dir():
+                waiting.append(path)
+
+
 def unfinished(path: Path) -> Path:
-    """A hidden name for `path` while it is written.  `Path.with_name` would raise for "." and "/"."""
-    return path.parent / f".{path.name}.{os.getpid()}"
+    """A hidden name for `path` while it is written.  `Path.with_name` would raise for "." and "/".
+
+    Nobody can guess the name, so no link in a folder that somebody sent can be waiting there.
+    """
+    return path.parent / f".{path.name}.{secrets.token_hex(6)}"
 
 
 def put(path: Path, data: bytes) -> None:

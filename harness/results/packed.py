@@ -10,6 +10,7 @@ that it is unpacked into.  That folder is hidden at first, and gets its name onc
 from __future__ import annotations
 
 import hashlib
+import importlib.util
 import os
 import shutil
 import stat
@@ -25,6 +26,11 @@ from harness.results import files
 SUMS = "SHA256SUMS"
 
 FILES_MAX = 20_000
+FOLDERS_MAX = 2_000
+DEPTH_MAX = 16
+"""Maximum number of parts of a file's name."""
+BLOCK_BYTES = 4096
+"""What a file or a folder takes on disk, however little it holds."""
 BYTES_MAX = 16 << 30
 """Maximum of all files together, unpacked."""
 RATIO_MAX = 200
@@ -58,12 +64,28 @@ def name_of(folder: Path) -> str:
     return f"{folder.name}-{folder.parent.name}{files.PACKED}"
 
 
+def folder_of(path: Path) -> Path:
+    """Where an archive is unpacked by default: beside it, under its name.
+
+    A name that a program would pick up, such as `.ssh`, `__pycache__` or that of a Python module, gets a prefix.
+    """
+    name = path.stem
+    return path.parent / (f"run-{name}" if name.startswith((".", "_", "-")) or _is_module(name) else name)
+
+
+def _is_module(name: str) -> bool:
+    try:
+        return name.isidentifier() and getattr(importlib.util.find_spec(name), "origin", None) is not None
+    except ValueError:  # it is loaded, and has no spec
+        return True
+
+
 def unpack(path: Path, out: Path | None = None) -> Path:
-    """Unpack an archive into the new folder `out`, or one beside it with its name.  Raises UsageError.
+    """Unpack an archive into the new folder `out`, or into `folder_of` it.  Raises UsageError.
 
     If it was unpacked there before, that folder is taken.
     """
-    folder = out or path.parent / path.stem
+    folder = out or folder_of(path)
     half = files.unfinished(folder)
     try:
         with files.open_file(path) as file, zipfile.ZipFile(file) as archive:
@@ -111,7 +133,7 @@ def _folder(run: Path) -> Path:
 
 def _names(folder: Path) -> Iterator[str]:
     """The regular files below a folder, in order.  Links are left out: they mean nothing elsewhere."""
-    found = [path for path in folder.rglob("*") if path.is_file() and not path.is_symlink()]
+    found = [path for path in files.walk(folder) if path.is_file() and not path.is_symlink()]
     for name in sorted(path.relative_to(folder).as_posix() for path in found):
         if not _plain(name):
             raise UsageError(f"{name!r} is not a name that other machines take; rename the file", where=str(folder))
@@ -120,8 +142,9 @@ def _names(folder: Path) -> Iterator[str]:
 
 
 def _plain(name: str) -> bool:
-    """Whether a name leads to a file below the folder, and is text."""
-    return name.isprintable() and not any(part in ("", ".", "..") for part in name.split("/"))
+    """Whether a name leads to a file not too far below the folder, and is text."""
+    parts = name.split("/")
+    return name.isprintable() and len(parts) <= DEPTH_MAX and not any(part in ("", ".", "..") for part in parts)
 
 
 def _info(name: str) -> zipfile.ZipInfo:
@@ -150,8 +173,6 @@ def _members(archive: zipfile.ZipFile, packed_bytes: int) -> dict[str, zipfile.Z
     infos = archive.infolist()
     if len(infos) > FILES_MAX:
         raise _Refused(f"it holds more than {FILES_MAX} files")
-    if sum(info.file_size for info in infos) > min(BYTES_MAX, max(SMALL_BYTES, RATIO_MAX * packed_bytes)):
-        raise _Refused("it would unpack to far more than a run has")
     members = {info.filename: info for info in infos}
     if len(members) < len(infos):
         raise _Refused("it holds two files of one name")
@@ -162,6 +183,12 @@ def _members(archive: zipfile.ZipFile, packed_bytes: int) -> dict[str, zipfile.Z
             raise _Refused(f"{name!r} is a link, or another special file")
         if info.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
             raise _Refused(f"{name!r} is compressed by another method")  # some take gigabytes of memory
+    folders = {name[:at] for name in members for at, character in enumerate(name) if character == "/"}
+    if len(folders) > FOLDERS_MAX:
+        raise _Refused(f"it holds more than {FOLDERS_MAX} folders")
+    on_disk = sum(max(info.file_size, BLOCK_BYTES) for info in infos) + len(folders) * BLOCK_BYTES
+    if on_disk > min(BYTES_MAX, max(SMALL_BYTES, RATIO_MAX * packed_bytes)):
+        raise _Refused("it would unpack to far more than a run has")
     if members.pop(SUMS, None) is None:
         raise _Refused(f"it has no {SUMS}")
     return members

@@ -1,22 +1,27 @@
 """What a run would do, in words: `onethrone run --dry-run`.  Nothing is made, and nothing on a host is changed.
 
 Hosts are only connected to if servers that run there have to be found (`[attach]`), and then only read.
+Of a foreign plan (`harness.plan.trust`) nothing is executed, trusted or not, so its hosts are never connected to.
 """
 
 from __future__ import annotations
 
+import shlex
+import tomllib
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 from checker.counted import counted
 from harness.hosts import reach
 from harness.hosts.cluster import Cluster, connected
+from harness.plan import trust
 from harness.plan.hosts import host_spec
-from harness.plan.schema import Plan, ensemble_of, system_of
+from harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
 from harness.runs import drawing, scheduling
 from harness.runs.attaching import attach
 from harness.systems.attached import AttachedSystem
-from harness.systems.base import Ensemble, Place, System, events_of
+from harness.systems.base import Asked, Ensemble, Place, Prepared, System, events_of
 from nemesis import grudges, storm
 from nemesis.faults import KINDS, Fault
 from nemesis.schedule import Schedule
@@ -26,6 +31,7 @@ USUAL = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME)
 """Abilities that most hosts have.  What these hosts have shows when a run tries, also for kinds that are asked for."""
 RUN = "RUN"
 """Stands for the name of the run's folder."""
+FOREIGN = f"You did not make this run here. Nothing of this was run, and a real run needs {trust.OPTION}."
 
 
 class DryRun(NamedTuple):
@@ -35,18 +41,22 @@ class DryRun(NamedTuple):
     text: str
 
 
-def dry_run(plan: Plan) -> DryRun:
-    """Raises UsageError where a run would be refused for what is known by now."""
+def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
+    """`foreign`: the plan brings more than data, and is not this user's.
+
+    Raises UsageError where a run would be refused for what is known by now.
+    """
     given, left_out = scheduling.given_schedule(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
-    system, ensemble = system_there(plan, directory)
+    system, ensemble = system_there(plan, directory, connect=not foreign)
     if given is not None:
         drawing.check_events(given, events_of(system), plan.nemesis.schedule)
     kinds = plan.nemesis.kinds if given is None else [fault.kind for fault in given.faults]
     assumed = dict.fromkeys([*USUAL, *(KINDS[kind].needs for kind in kinds)], "")
     abilities = scheduling.usable(dict.fromkeys(ensemble.places, assumed), system)
     schedule, over_limits = scheduling.choose(plan, system, ensemble, abilities, given)
-    lines = [*_on_hosts(plan, system, ensemble, directory), "", *_in_time(schedule)]
+    brought = _brought(trust.brought_by(tomllib.loads(plan.to_toml())), Path(), foreign)
+    lines = [*brought, *_on_hosts(plan, system, ensemble, directory), "", *_in_time(schedule)]
     if left_out or over_limits:
         lines.append(f"Left out: {left_out or over_limits}.")
     if given is None:
@@ -55,10 +65,24 @@ def dry_run(plan: Plan) -> DryRun:
     return DryRun(schedule, "\n".join(lines))
 
 
-def system_there(plan: Plan, directory: str) -> tuple[System, Ensemble]:
+def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | None, str]:
+    """The given schedule, if any, and all that can be said of a foreign plan without making its system."""
+    schedule, _ = scheduling.given_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule)))
+    lines = _brought(untrusted.brought, untrusted.path.parent, foreign=True)
+    lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
+    return schedule, "\n".join([*lines, *(["", *_in_time(schedule)] if schedule else [])])
+
+
+def _brought(brought: list[trust.Brought], folder: Path, foreign: bool) -> list[str]:
+    if not brought:
+        return []
+    return ["The plan brings more than data:", *trust.listing(brought, folder), *([FOREIGN] if foreign else []), ""]
+
+
+def system_there(plan: Plan, directory: str, *, connect: bool = True) -> tuple[System, Ensemble]:
     """The system under test, and who takes part.  Servers that run already are looked for on their hosts."""
     spec = host_spec(plan.hosts)
-    if not plan.attach.wanted:
+    if not (plan.attach.wanted and connect):
         ensemble = ensemble_of(plan, {name: Place(name, sid, "", directory) for sid, name in enumerate(spec.names, 1)})
         return system_of(plan, ensemble), ensemble
     with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
@@ -76,12 +100,27 @@ def _on_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) ->
         yield f"  runs an injector as root, which undoes all faults after {plan.nemesis.lease_s:g} s without contact"
         if isinstance(system, AttachedSystem):
             yield from _attached(system, name)
+        elif plan.attach.wanted:
+            yield "  looks for the server of [attach], follows its log, and starts it again after each fault"
         else:
             ports = [str(port.number) for port in system.profile().ports]
             listens = f", which listens on {listed(ports)}" if ports else ""
-            yield f"  starts a server as root{listens}: {' '.join(system.life().command(name).argv)[:200]}"
+            yield f"  starts a server as root{listens}: {_one_line(system.life().command(name).argv)}"
+            yield from _other_commands(system, name, first=name == spec.names[0])
         if name in plan.nemesis.never:
             yield "  no fault does anything here (--never)"
+
+
+def _other_commands(system: System, name: str, *, first: bool) -> Iterator[str]:
+    life = system.life()
+    if first and isinstance(life, Prepared) and (words := life.prepare(name)):
+        yield f"  prepares the servers with: {_one_line(words)}"
+    if isinstance(life, Asked) and (step_down := life.step_down(name)):
+        yield f"  for the fault step-down, runs: {_one_line(step_down)}"
+
+
+def _one_line(words: Sequence[str]) -> str:
+    return shlex.join(words).replace("\n", "\\n")
 
 
 def _attached(system: AttachedSystem, name: str) -> Iterator[str]:

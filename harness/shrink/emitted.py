@@ -37,30 +37,39 @@ def test_{name}_is_kept() -> None:
 
 
 def text(case: Kept, story: str) -> str:
-    """The file's text."""
+    """The file's text.  The case may come from anybody's run, so none of its text can become code."""
     file = name(case)
+    bug, promise = _plain(case.bug), _plain(case.promise)
     if case.bug:
         how = (
-            f"    pytest {file}                      fails: {case.bug} is planted\n"
+            f"    pytest {file}                      fails: {bug} is planted\n"
             f"    {VARIABLE}=none pytest {file}   passes: the correct server"
         )
     else:
         how = f"    pytest {file}      fails until the server is corrected"
-    about = "\n".join(textwrap.wrap(story.replace("\\", "/").replace('"""', "'''"), 116))
+    about = "\n".join(
+        textwrap.wrap(
+            "".join(c if c.isprintable() else " " for c in story).replace("\\", "/").replace('"""', "'''"), 116
+        )
+    )
     return _TEMPLATE.format(
-        title=f"{case.promise} is broken" + (f" by the planted bug {case.bug}." if case.bug else "."),
+        title=f"{promise} is broken" + (f" by the planted bug {bug}." if bug else "."),
         story=about,
         how=how,
         variable=VARIABLE,
-        bug=case.bug or "none",
-        case=case.to_json(),
+        bug=bug or "none",
+        case=case.to_json().replace("'", "\\u0027"),  # the same JSON, which cannot end the literal
         name=_word(case.promise),
-        promise=case.promise,
+        promise=promise,
     )
 
 
 def name(case: Kept) -> str:
     return f"test_{_word(case.bug or case.promise)}.py"
+
+
+def _plain(text: str) -> str:
+    return re.sub(r"[^\w-]", "_", text)
 
 
 def _word(text: str) -> str:

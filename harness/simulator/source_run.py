@@ -120,13 +120,15 @@ def _of_plan(path: Path, schedule: Schedule) -> Given:
     """What a run on hosts was: its ensemble's settings, and its planted bug."""
     from harness.plan import checks
     from harness.plan import schema as plans
-    from harness.plan.file import load
+    from harness.plan.file import read
 
     try:
-        plan = load(path)
+        plan = read(path)
         system = plans.system_name(plan) if plan.hosts.systems else plan.system
         if system == registry.DEFAULT:  # to check another system's plan would load its plug-in
-            plan = checks.check(plan, path)
+            plan = checks.check(
+                plan if plan.system == system else plan.replace(system=system, system_settings=None), path
+            )
     except UsageError as error:
         raise UsageError(
             error.what, remedy="Restore the run's plan, or give a copy of its schedule.json alone."

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import threading
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
-from multiprocessing import get_context, parent_process
+from multiprocessing import parent_process
+from multiprocessing.context import SpawnContext, SpawnProcess
 
 from harness.simulator import compiled
 
@@ -17,7 +20,32 @@ def make_processes(jobs: int) -> ProcessPoolExecutor:
     Processes are not recycled between batches: memory is flat over seeds (tests/benchmarks), and a pool that
     replaces its processes may wait for ever for the last ones (python/cpython#115634).
     """
-    return ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_prepare)
+    with _safe_path():  # the pool starts multiprocessing's resource tracker
+        return ProcessPoolExecutor(jobs, mp_context=_SafeContext(), initializer=_prepare)
+
+
+@contextlib.contextmanager
+def _safe_path() -> Iterator[None]:
+    """Start Python as with -P.  multiprocessing uses `python -c`, which would import from the working directory."""
+    before = os.environ.get("PYTHONSAFEPATH")
+    os.environ["PYTHONSAFEPATH"] = "1"
+    try:
+        yield
+    finally:
+        if before is None:
+            os.environ.pop("PYTHONSAFEPATH", None)
+        else:
+            os.environ["PYTHONSAFEPATH"] = before
+
+
+class _SafeProcess(SpawnProcess):
+    def start(self) -> None:
+        with _safe_path():
+            super().start()
+
+
+class _SafeContext(SpawnContext):
+    Process = _SafeProcess
 
 
 def _prepare() -> None:

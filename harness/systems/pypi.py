@@ -86,7 +86,7 @@ def _download(project: str, version: str, folder: Path) -> None:
 
 def _pip(what: str, *words: str) -> str:
     """What pip prints.  Raises UsageError."""
-    command = [sys.executable, "-m", "pip", "--disable-pip-version-check", *words]
+    command = [sys.executable, "-P", "-m", "pip", "--disable-pip-version-check", *words]
     try:
         pip = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     except subprocess.TimeoutExpired:

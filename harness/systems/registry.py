@@ -10,8 +10,9 @@ A checkout that was not installed again since its pyproject.toml changed is read
 from __future__ import annotations
 
 import importlib
+import importlib.machinery
 import importlib.metadata
-import os
+import importlib.util
 import sys
 import tomllib
 from functools import cache
@@ -20,6 +21,7 @@ from pathlib import Path
 import msgspec
 
 from harness import UsageError
+from harness.results import origin
 from harness.systems.base import Ensemble, System
 from harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
@@ -55,6 +57,35 @@ def absolute(name: str, folder: Path) -> str:
     return str(folder.resolve() / name) if name.endswith(FILE) else name
 
 
+class _WorkingDirectory:
+    """Finds modules in the working directory, where people have their own plug-ins, after all other places.
+
+    It is not in `sys.path`, because runs from other people are unpacked there, too.  Any library's optional import
+    would find a run of the right name.  So the files of a run are imported only as the plug-in that was asked for.
+    """
+
+    def __init__(self) -> None:
+        self._folders: dict[Path, set[str]] = {}
+
+    def allow(self, module: str) -> None:
+        self._folders.setdefault(Path.cwd(), set()).add(module.partition(".")[0])
+        if self not in sys.meta_path:
+            sys.meta_path.append(self)
+
+    def find_spec(self, name: str, path: object, target: object = None) -> importlib.machinery.ModuleSpec | None:
+        for folder, plug_ins in self._folders.items() if path is None else ():
+            file = folder / f"{name}.py"
+            if origin.is_run(folder / name) and file.is_file():  # a package would take the place of the file
+                return importlib.util.spec_from_file_location(name, file)
+            allowed = name in plug_ins or not (origin.is_run(folder) or origin.is_run(folder / name))
+            if allowed and (spec := importlib.machinery.PathFinder.find_spec(name, [str(folder)])):
+                return spec
+        return None
+
+
+_WORKING_DIRECTORY = _WorkingDirectory()
+
+
 @cache
 def load(name: str) -> type[System]:
     """The plug-in.  Raises UsageError where there is none, or where it cannot be imported."""
@@ -69,8 +100,8 @@ def load(name: str) -> type[System]:
     module, _, attribute = place.partition(":")
     if not all(part.isidentifier() for part in module.split(".")):
         raise UsageError(f"{name!r} cannot be imported: a plug-in of yours is MODULE:CLASS")
-    if ":" in name and os.getcwd() not in sys.path:
-        sys.path.append(os.getcwd())  # where people have their own plug-ins
+    if ":" in name:
+        _WORKING_DIRECTORY.allow(module)
     try:
         found = importlib.import_module(module)
     except ImportError as error:
@@ -108,8 +139,9 @@ def of_release(settings: msgspec.Struct | None, name: str, version: str) -> msgs
 
 @cache
 def simulated(name: str) -> bool:
-    """Whether the simulator runs this system's protocol core.  It runs none of a plug-in that is not here."""
+    """Whether the simulator runs this system's protocol core.  The name may come from anybody's run, so only
+    installed systems are asked."""
     try:
-        return make(name, None, Ensemble({})).profile().simulated
+        return name in _places() and make(name, None, Ensemble({})).profile().simulated
     except UsageError:
         return False

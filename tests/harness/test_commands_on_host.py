@@ -197,3 +197,36 @@ def test_a_question_that_cannot_be_started_has_no_answer_and_is_asked_again(pyth
         server.wait(lambda: '"answer": null' in server.log)
         (server.folder / "away").rename(server.folder / "data")
         server.wait(lambda: '"answer": "leader"' in server.log.rpartition('"answer": null')[2])
+
+
+ASK_AS = """
+import os, socket, sys
+os.setuid(int(sys.argv[1]))
+with socket.socket() as connection:
+    connection.connect((sys.argv[2], int(sys.argv[3])))
+    connection.sendall(b'{"do": "write", "value": %d, "within_s": 30}\\n' % os.getuid())
+    if sys.argv[4] == "wait":
+        connection.recv(100)
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become other users")
+def test_only_root_and_the_login_user_may_run_the_commands_of_clients(python: str) -> None:
+    login, stranger, address = 4242, 4243, "127.0.0.1"
+    with socket.create_server((address, 0)) as probe:
+        port = probe.getsockname()[1]
+    clients = {"address": address, "port": port, "write": "echo {value} >> written", "read": "", "read_all": ""}
+    with running(python, "sleep 1000", clients=clients) as server:
+
+        def ask(uid: int, then: str) -> int:
+            words = [sys.executable, "-S", "-c", ASK_AS, str(uid), address, str(port), then]
+            return subprocess.run(words, capture_output=True, timeout=60, check=False).returncode
+
+        os.chown(server.folder, login, login)
+        server.wait(lambda: ask(0, "wait") == 0)
+        ask(stranger, "wait")
+        server.process.send_signal(signal.SIGSTOP)
+        assert ask(stranger, "close") == 0  # the kernel shows root as the owner of a closed socket
+        server.process.send_signal(signal.SIGCONT)
+        assert ask(login, "wait") == 0
+        assert (server.folder / "data" / "written").read_text().split() == ["0", str(login)]

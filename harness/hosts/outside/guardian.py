@@ -27,7 +27,7 @@ ENDS_S = TRIES * CALL_S + 10
 
 def start(command: Sequence[str], lease_s: float) -> subprocess.Popen[bytes]:
     """A guardian for what this command does."""
-    words = [sys.executable, "-m", __name__, str(lease_s), *command]
+    words = [sys.executable, "-P", "-m", __name__, str(lease_s), *command]
     return subprocess.Popen(words, stdin=subprocess.PIPE, start_new_session=True, env=environment())
 
 

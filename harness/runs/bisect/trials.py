@@ -16,7 +16,6 @@ import msgspec
 
 from harness import HarnessError
 from harness.plan import checks
-from harness.plan.file import load
 from harness.plan.schema import Plan
 from harness.plan.settings import with_settings
 from harness.results import files
@@ -39,11 +38,11 @@ def of_release(plan: Plan, version: str) -> Plan:
 class Trials:
     """The runs of one bisection, in one folder, which has the plan and the schedule already."""
 
-    def __init__(self, folder: Path, found: Bisection, say: Callable[[str], None]) -> None:
-        """Raises UsageError for a plan that is damaged, HarnessError where nothing can be written."""
+    def __init__(self, folder: Path, plan: Plan, found: Bisection, say: Callable[[str], None]) -> None:
+        """Raises HarnessError where nothing can be written."""
         self.folder = folder
         self.found = found
-        self._plan = load(folder / PLAN)
+        self._plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(folder / SCHEDULE)))
         self._say = say
         self._write()
 

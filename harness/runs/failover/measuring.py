@@ -22,7 +22,7 @@ import msgspec
 from checker.counted import counted
 from checker.history import NO_JSON, HistoryError
 from harness import HarnessError
-from harness.plan import checks
+from harness.plan import checks, trust
 from harness.plan.file import load as load_plan
 from harness.plan.hosts import host_spec
 from harness.plan.schema import Plan, host_names, system_of
@@ -58,10 +58,12 @@ class FailoverPlan(NamedTuple):
     began: str
 
 
-def plan_in(folder: Path, rounds: int | None) -> FailoverPlan:
+def plan_in(folder: Path, rounds: int | None, trusted: trust.Trust = trust.NO_TRUST) -> FailoverPlan:
     """What the measurement in this folder was to be; `rounds` changes their number.  Raises UsageError."""
     found = figures.load(folder)
-    plans = [load_plan(folder / "plans" / f"{number}.toml") for number in range(1, len(found.systems) + 1)]
+    paths = [folder / "plans" / f"{number}.toml" for number in range(1, len(found.systems) + 1)]
+    trust.admit_all(paths, trusted, folder)
+    plans = [load_plan(path, trusted, resumed=folder) for path in paths]
     targets = tuple(map(Target, found.systems, plans))
     return FailoverPlan(targets, tuple(found.faults), rounds or found.asked, found.began)
 
@@ -92,7 +94,7 @@ class Measurement:
             for name in ("plans", "schedules", "runs"):
                 (folder / name).mkdir(exist_ok=True)
             for number, target in enumerate(plan.targets, 1):
-                files.put(folder / "plans" / f"{number}.toml", target.plan.to_toml().encode())
+                trust.write(folder / "plans" / f"{number}.toml", target.plan.to_toml())
         except OSError as error:
             raise _no_room(folder, error) from None
         self._write()

@@ -20,6 +20,7 @@ The rules:
 3.  Whoever kills this program's process group kills the server with it.  No process of the group outlives the server,
     and no daemon that `start` leaves behind when it ends.
 4.  A server that prints more than LOG_MAX bytes is killed, or that runs longer than `for_s`, if that is given.
+5.  Only root and the owner of this program's folder, as whom the controller logs in, may run the clients' commands.
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ READY_PAUSE_S = 0.1
 LINGER_S = 2.0
 """Seconds that the rest of the group has to end after the server."""
 PR_SET_CHILD_SUBREAPER = 36
+CLIENT_COMMANDS = ("write", "read", "read_all")
 SESSIONS_MAX = 64
 """Maximum number of clients at the same time."""
 
@@ -144,6 +146,10 @@ class Commands:
             while True:
                 places.acquire()
                 connection = listener.accept()[0]
+                if peer_uid(connection) not in (0, os.stat(os.path.dirname(self.folder)).st_uid):
+                    connection.close()
+                    places.release()
+                    continue
                 threading.Thread(target=self._serve, args=(connection, places), daemon=True).start()
 
     def _serve(self, connection: socket.socket, places: threading.Semaphore) -> None:
@@ -156,6 +162,8 @@ class Commands:
                         return
                     request = json.loads(line)
                     what = str(request["do"])
+                    if what not in CLIENT_COMMANDS:
+                        return
                     command = self.said["clients"][what].replace("{value}", str(int(request.get("value", 0))))
                     most = READ_ALL_MAX if what == "read_all" else OUTPUT_MAX
                     code, printed = self.output(command, float(request["within_s"]), most)
@@ -165,6 +173,24 @@ class Commands:
             pass  # it hung up, or it is no client of ours
         finally:
             places.release()
+
+
+def peer_uid(connection: socket.socket) -> int | None:
+    """The user at the other end of a TCP connection within this host; None if that end is closed or not found.
+
+    A password would not do: any user could listen on the port while the server is down, and learn it.
+    """
+    with contextlib.suppress(OSError):
+        ends = [
+            f"{int.from_bytes(socket.inet_aton(address), sys.byteorder):08X}:{port:04X}"
+            for address, port in (connection.getpeername(), connection.getsockname())
+        ]
+        for _ in range(3):  # the kernel may skip a line while other sockets come and go
+            with open("/proc/net/tcp", encoding="ascii") as table:
+                for fields in map(str.split, table):
+                    if fields[1:3] == ends and fields[9] != "0":  # a closed socket has no inode, and may show uid 0
+                        return int(fields[7])
+    return None
 
 
 def say(**what: Any) -> None:

@@ -1,0 +1,326 @@
+"""A run's folder is data: what a plan brings with it beyond data, and when that may be used.  See SECURITY.md.
+
+The rules:
+
+1.  A plan *brings* every text that is not known to be plain data (`_DATA`): plug-ins, described systems, commands,
+    paths, packages, SSH configuration, a webhook.  So a key that is added later is distrusted until it is listed here.
+2.  A plan that you name yourself, outside any run's folder, is yours.
+3.  A plan in a run's folder is yours if it has your seal.  `write` seals what the plan brings, its consent, and the
+    real path of its file.  So the seal survives a change of a time or a seed, but neither a copy nor a new command.
+4.  Any other plan is *foreign*.  It loses its consent, and `admit` refuses it if it brings anything, unless you trust
+    it.  All this happens before the plan is decoded, which is when its plug-in is imported.
+"""
+
+from __future__ import annotations
+
+import glob
+import hashlib
+import json
+import os
+import re
+import sys
+import tomllib
+from collections.abc import Iterable, Iterator
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from harness import UsageError
+from harness.plan import toml
+from harness.results import files, origin
+from harness.systems import notation
+
+OPTION = "--trust"
+CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
+
+_ANY = r"(?s:.*)"
+_HOST = r"\w[\w.@-]*"
+_MADE = r"(?:lab|containers|vms):\d+"
+_RELEASE = r"\d[\w.]*"
+_INSTALLED = r"(?!.*\.toml)(?:[\w.@,= -]|/\w+=(?:[\d.]+|true|false)(?=[/,]|\Z))++"
+"""Systems by name and release, with numbers as settings: no file, and no MODULE:CLASS."""
+_DATA = {
+    "system": _INSTALLED,
+    "hosts.systems.*": _INSTALLED,
+    "systems.*": _INSTALLED,
+    "system.version": _RELEASE,
+    "hosts.make": _MADE,
+    "hosts.ensembles": rf"{_MADE}|{_HOST}(?:, ?{_HOST})+",
+    "hosts.names": _HOST,
+    "hosts.directory": "/var/lib/onethrone",
+    "*_s": r"[\d. smhd]+",
+    **dict.fromkeys(("name", "length", "mixes", "mixes.*", "on", "expect", "notify.on", "canary.bug"), _ANY),
+    **dict.fromkeys(("hosts.ssh", "hosts.network", "hosts.addresses.*", "hosts.never", "simulator.search"), _ANY),
+    **dict.fromkeys(("ensemble.observers", "ensemble.groups", "ensemble.bug"), _ANY),
+    **dict.fromkeys(("nemesis.kinds", "nemesis.schedule", "nemesis.never"), _ANY),
+}
+"""By key of a run's plan, a campaign's plan, or one of its settings: the texts that are plain data."""
+
+_EFFECTS = {
+    "hosts.ssh_config": "OpenSSH obeys this file, and runs its commands on this machine",
+    "hosts.outside": "this command runs on this machine",
+    "hosts.make": "these hosts are made, and their packages installed",
+    "hosts.ensembles": "these hosts are used or made, and their packages installed",
+    "hosts.directory": "root makes and removes folders here on each host",
+    "attach.start": "root runs this command on each host",
+    "attach.log": "root reads this file on each host",
+    "attach.*": "faults hit this program on each host",
+    "notify.url": "results are sent here, with the values of any environment variables in it",
+    "install": "this command runs on this machine",
+    "link": "files are written and removed through this link",
+    "system.*": "the system gets this setting, and may run what it names",
+}
+_SSH_KEYWORD = re.compile(
+    r"[\s=]*(match|include|hostname|\w*(command|provider|proxy|forward|identity|knownhosts|controlpath|xauth|sendenv))",
+    re.IGNORECASE,
+)
+"""Lines of an OpenSSH config that run or load something, or say what is sent where."""
+_INCLUDES_MAX = 32
+_SHOWN_WIDTH = 800
+"""Characters in a line of a listing.  An error would leave out the middle of a much longer one."""
+_SEAL = "# Made here (SECURITY.md): "
+
+
+class Brought(NamedTuple):
+    """A text of a plan that is more than data.  `key` has dots, and begins anew in each of a campaign's settings."""
+
+    key: str
+    value: str
+
+    @property
+    def is_system(self) -> bool:
+        return self.key == "system" or _matches(self.key, ("systems.*", "hosts.systems.*"))
+
+    @property
+    def is_description(self) -> bool:
+        """Whether it names a file that describes a system, which can be read without running anything."""
+        return self.is_system and notation.is_file(self.value)
+
+    @property
+    def reaches_plug_in(self) -> bool:
+        """Whether even making the system under test might execute it."""
+        return not self.is_description if self.is_system else _matches(self.key, ("system.*", "ensemble.*"))
+
+
+class Trust(NamedTuple):
+    """What the command line says about a foreign plan."""
+
+    granted: bool = False
+    """Whether --trust was given."""
+    replaced: tuple[str, ...] = ()
+    """The keys that options replace, so that the plan's own values are never used."""
+
+
+NO_TRUST = Trust()
+
+
+class Untrusted(UsageError):
+    """A foreign plan brings something, and --trust was not given."""
+
+    def __init__(self, path: Path, brought: list[Brought]) -> None:
+        self.path, self.brought = path, brought
+        lines = ["you did not make this run here, or it has changed since, and it brings more than data:"]
+        super().__init__(
+            "\n".join([*lines, *listing(brought, path.parent)]),
+            where=str(path),
+            remedy=f"Nothing of this was run. If you have read it and trust it, add {OPTION}.",
+        )
+
+
+def admit(
+    path: Path,
+    document: dict[str, Any],
+    trust: Trust = NO_TRUST,
+    *,
+    of_run: bool = False,
+    also: Iterable[Brought] = (),
+    resumed: Path | None = None,
+    quiet: bool = False,
+) -> dict[str, Any]:
+    """The document of the plan in `path`, as far as it may be used.
+
+    Args:
+        of_run: The plan was found through a run. Otherwise the user named it, and its place decides.
+        also: What other files of its folder bring, as it was given to `write`.
+        resumed: A folder that the command will write into. A foreign one must have no links that lead out of it.
+        quiet: Do not say on standard error that consent was dropped.
+
+    Raises:
+        Untrusted: The plan is foreign, brings something, and is not trusted.
+    """
+    also = list(also)
+    if not (of_run or resumed or origin.in_run(path)) or _is_sealed(path, document, also):
+        return document
+    keys = {item.key for item in brought_by(document)}
+    unused = [key for key in trust.replaced if key in keys or any(other.startswith(f"{key}.") for other in keys)]
+    admitted = _without(document, {*CONSENT, *unused})
+    if not trust.granted and (brought := [*brought_by(admitted), *also, *(_links_out(resumed) if resumed else ())]):
+        raise Untrusted(path, brought)
+    if _consent(document) and not quiet:
+        print(f"onethrone: {path}: you did not make this run here, so its consent does not count", file=sys.stderr)
+    return admitted
+
+
+def admit_all(paths: Iterable[Path], trust: Trust, resumed: Path) -> None:
+    """Raise Untrusted with what all plans of a folder bring, since one --trust admits them all."""
+    brought: list[Brought] = []
+    for path in () if trust.granted else paths:
+        document = toml.read(path)
+        brought += [] if _is_sealed(path, document, []) else brought_by(document)
+    if brought:
+        raise Untrusted(path, list(dict.fromkeys([*brought, *_links_out(resumed)])))
+
+
+def write(path: Path, text: str, also: Iterable[Brought] = ()) -> None:
+    """Write a plan into a folder of ours, with a seal if it needs one.  Raises OSError."""
+    document = toml.with_files(tomllib.loads(text), path.parent)
+    seals = dict.fromkeys([_seal(path, document, []), _seal(path, document, list(also))])  # not every reader has `also`
+    files.put(path, (text + "".join(f"\n{_SEAL}{seal}\n" for seal in seals if seal)).encode())
+
+
+def brought_by(document: dict[str, Any]) -> list[Brought]:
+    """Everything in a run's plan or a campaign's that is more than data, except its consent."""
+    settings = document.get("settings")
+    tables = [table for table in settings if isinstance(table, dict)] if isinstance(settings, list) else []
+    texts = (text for table in (document | {"settings": ""}, *tables) for text in _texts(table))
+    return list(dict.fromkeys(text for text in texts if text.key not in CONSENT and not _is_data(text)))
+
+
+def listing(brought: Iterable[Brought], folder: Path) -> list[str]:
+    """Lines that show each item in full, with what it does and what its file holds.  Paths start from `folder`."""
+    lines = []
+    for item in brought:
+        effect = next((effect for key, effect in _EFFECTS.items() if fnmatchcase(item.key, key)), "")
+        inside: Iterable[str] = ()
+        if item.is_description:
+            effect, inside = "the commands of this file run on each host", _commands(Path(item.value))
+        elif item.is_system:
+            effect = "Python imports or loads this on this machine"
+        elif item.key == "hosts.ssh_config":
+            inside = _ssh_lines(folder / item.value)
+        lines += _indented(f"{item.key} = {item.value}", 2)
+        lines += [f"    ({effect})"] if effect else []
+        lines += [line for text in inside for line in _indented(text, 6)]
+    return lines
+
+
+# ---- what a plan brings ----------------------------------------------------------------------------------------------
+
+
+def _texts(table: dict[str, Any]) -> Iterator[Brought]:
+    """Every text that is not empty.  A table `[system.NAME]` counts as `system = NAME`, and `system.KEY`."""
+    waiting = list(table.items())
+    for key, value in waiting:  # no recursion: tables may be nested a thousand deep
+        if key == "system" and isinstance(value, dict):
+            yield from (Brought(key, name) for name in value)
+            waiting += [
+                (f"system.{name}", setting)
+                for settings in value.values()
+                if isinstance(settings, dict)
+                for name, setting in settings.items()
+            ]
+        elif isinstance(value, dict):
+            waiting += [(f"{key}.{name}", part) for name, part in value.items()]
+        elif isinstance(value, list):
+            waiting += [(key, part) for part in value]
+        elif isinstance(value, str) and value:
+            yield Brought(key, value)
+
+
+def _is_data(text: Brought) -> bool:
+    pattern = next((pattern for key, pattern in _DATA.items() if fnmatchcase(text.key, key)), None)
+    return pattern is not None and re.fullmatch(pattern, text.value, re.ASCII) is not None
+
+
+def _matches(key: str, patterns: Iterable[str]) -> bool:
+    return any(fnmatchcase(key, pattern) for pattern in patterns)
+
+
+def _consent(document: dict[str, Any]) -> dict[str, Any]:
+    hosts = document.get("hosts")
+    keys = hosts.items() if isinstance(hosts, dict) else ()
+    return {key: value for key, value in keys if value and f"hosts.{key}" in CONSENT}
+
+
+def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
+    """The document without these keys of its top level and of `[hosts]`."""
+    kept = {key: value for key, value in document.items() if key not in keys}
+    if isinstance(hosts := kept.get("hosts"), dict):
+        kept["hosts"] = {key: value for key, value in hosts.items() if f"hosts.{key}" not in keys}
+    return kept
+
+
+def _links_out(folder: Path) -> Iterator[Brought]:
+    inside = os.path.realpath(folder)
+    try:
+        for path in files.walk(folder):
+            if path.is_symlink() and not (target := Path(os.path.realpath(path))).is_relative_to(inside):
+                yield Brought("link", f"{path.relative_to(folder)} -> {target}")
+    except OSError as error:
+        raise UsageError(f"it cannot be read: {error.strerror}", where=str(error.filename or folder)) from None
+
+
+# ---- the seal --------------------------------------------------------------------------------------------------------
+
+
+def _seal(path: Path, document: dict[str, Any], also: list[Brought]) -> str:
+    """Empty for a plan that has nothing to seal.  Files count by their content if they travel with the plan."""
+    brought, consent = [*brought_by(document), *also], _consent(document)
+    if not brought and not consent:
+        return ""
+    folder = Path(os.path.realpath(path.parent))  # not of the file: it may be a link to a plan of yours
+    named = [folder / item.value for item in brought if item.is_description or item.key == "hosts.ssh_config"]
+    contents = [hashlib.sha256(_content(file)).hexdigest() for file in named if file.is_relative_to(folder)]
+    sealed = ["plan", str(folder / path.name), sorted(brought), consent, sorted(contents)]
+    return origin.seal(json.dumps(sealed, sort_keys=True, default=str).encode()).hex()
+
+
+def _is_sealed(path: Path, document: dict[str, Any], also: list[Brought]) -> bool:
+    text = _content(path)
+    return _SEAL.encode() in text and bool(seal := _seal(path, document, also)) and f"{_SEAL}{seal}".encode() in text
+
+
+def _content(path: Path) -> bytes:
+    """The bytes of a file; none if it cannot be read, which whoever uses the file reports."""
+    try:
+        return files.read(path, files.PLAN_BYTES_MAX)
+    except (OSError, ValueError):
+        return b""
+
+
+# ---- what is shown ---------------------------------------------------------------------------------------------------
+
+
+def _commands(description: Path) -> list[str]:
+    """Every text of a described system except its patterns and claims: any of them may end up in a command."""
+    try:
+        document = toml.read(description, what="system")
+    except UsageError as error:
+        return [error.what]
+    shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in ("says", "claims")}
+    return [f"{key} = {value}" for key, value in _texts(shown)]
+
+
+def _ssh_lines(config: Path) -> Iterator[str]:
+    """The lines that matter of a config and of what it includes, without asking `ssh`, which would obey them."""
+    waiting = [config]
+    for number, file in enumerate(waiting):
+        text = _content(file).decode(errors="replace")
+        if number == _INCLUDES_MAX or not text:
+            yield f"{file}: NOT SHOWN (empty, unreadable, too large, or one of too many); read it yourself"
+        if number == _INCLUDES_MAX:
+            return
+        for line in text.split("\n"):
+            plain = line.replace('"', "")
+            if keyword := _SSH_KEYWORD.match(plain):
+                yield line.strip()
+                patterns = plain[keyword.end() :].strip(" \t=").split() if keyword[1].lower() == "include" else []
+                for pattern in patterns[:_INCLUDES_MAX]:
+                    place = os.path.join(os.path.expanduser("~/.ssh"), os.path.expanduser(pattern.replace("\0", "")))
+                    waiting += map(Path, sorted(glob.glob(place)))
+
+
+def _indented(text: str, spaces: int) -> list[str]:
+    """The whole text.  Its later lines are marked, so that they cannot pass for lines of ours."""
+    parts = [line[at : at + _SHOWN_WIDTH] for line in text.split("\n") for at in range(0, len(line), _SHOWN_WIDTH)]
+    return [f"{' ' * spaces}{'  | ' if number else ''}{part}" for number, part in enumerate(parts)]
