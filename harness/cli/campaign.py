@@ -150,7 +150,7 @@ def _carry_out(
 
 def check_campaign(folder: Path, as_json: bool) -> int:
     """Print the verdict that a campaign's journal gives so far, and return its exit code.  Raises UsageError."""
-    verdict = decide(plans.load(folder / PLAN), add_up(folder))
+    verdict = decide(plans.read(folder / PLAN), add_up(folder))
     return _print(verdict, _essentials(folder, verdict), as_json)
 
 
