@@ -22,7 +22,7 @@ from harness.cli.onethrone import onethrone as program
 
 ROOT = Path(__file__).parents[1]
 FOLDERS = ("node", "nemesis", "checker", "harness", "tests", "docs", "tools")
-PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted(ROOT.glob("docs/*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "SECURITY.md", *sorted(ROOT.glob("docs/*.md"))]
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
 

@@ -63,7 +63,7 @@ def _with_paths(plan: Plan, path: Path) -> Plan:
     )
 
 
-def save(plan: Plan, path: Path, also: Iterable[Brought] = ()) -> None:
+def save(plan: Plan, path: Path) -> None:
     """Write a plan.  A file that describes its system is copied beside it, so that their folder is all that it needs.
 
     The plan counts as this user's own from now on (`trust.write`).  Raises OSError.
@@ -73,7 +73,7 @@ def save(plan: Plan, path: Path, also: Iterable[Brought] = ()) -> None:
         if not (kept.exists() and kept.samefile(plan.system)):
             shutil.copy(plan.system, kept)
         plan = plan.replace(system=kept.name, system_settings=registry.load(plan.system).Settings())
-    trust.write(path, plan.to_toml(), also)
+    trust.write(path, plan.to_toml())
 
 
 def independent(unreadable: Iterable[Problem], found: Iterable[Problem]) -> Iterator[Problem]:

@@ -121,7 +121,7 @@ class Untrusted(UsageError):
         self.path, self.brought = path, brought
         lines = ["you did not make this run here, or it has changed since, and it brings more than data:"]
         super().__init__(
-            "\n".join([*lines, *listing(brought, path.parent)]),
+            "\n".join([*lines, *listing(brought, path.resolve().parent)]),
             where=str(path),
             remedy=f"Nothing of this was run. If you have read it and trust it, add {OPTION}.",
         )

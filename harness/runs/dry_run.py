@@ -68,7 +68,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
 def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | None, str]:
     """The given schedule, if any, and all that can be said of a foreign plan without making its system."""
     schedule, _ = scheduling.given_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule)))
-    lines = _brought(untrusted.brought, untrusted.path.parent, foreign=True)
+    lines = _brought(untrusted.brought, untrusted.path.resolve().parent, foreign=True)
     lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
     return schedule, "\n".join([*lines, *(["", *_in_time(schedule)] if schedule else [])])
 
