@@ -31,12 +31,13 @@ import msgspec
 
 from checker.history import Op
 from harness import unexpected
-from harness.campaign import coverage, signature
+from harness.campaign import coverage
 from harness.campaign import outcome as outcomes
 from harness.campaign.journal import SEEDS, Job, spec_in
 from harness.campaign.outcome import CountedOutcome, Trouble, failure_of
 from harness.campaign.plan import PLAN, CampaignPlan, simulated
 from harness.campaign.plan import load as load_plan
+from harness.results.extras import optional
 from harness.simulator.branching import RunRecipe
 from harness.simulator.guided import search
 from harness.simulator.knobs import draw_knobs
@@ -184,15 +185,16 @@ class _Batch:
         found.seconds, found.ops, found.marks = run.seconds, len(run.ops), {} if job.bug else run.reached
         core = run.failures[0].strip().splitlines()[-1] if run.failures else ""
         found.judged("unknown" if run.valid is True and core else run.valid)
-        if signature.first(run.verdict) is not None:
-            failure = failure_of(run.verdict, [f"n{n}" for n in range(1, run.servers + 1)], job.bug, run.seed)
+        if run.verdict.violations:
+            failure = failure_of(run.verdict, self._plan.setting(job.setting), job.bug, run.seed)
             found.failed(failure)
             failure.folder = "" if job.canary else self._keep(recipe, failure.signature.key)
         elif not found.valid:
             kept = self._keep(recipe, _UNKNOWN) if short else ""
             found.unknowns.append(Trouble(core or run.verdict.summary, run.seed, kept))
         if not job.bug:
-            found.coverage = covered(run.ops, job, run.seed)
+            with optional(f"the coverage of seed {run.seed} cannot be counted"):
+                found.coverage = covered(run.ops, job, run.seed)
             if short:
                 found.coverage.elections, found.coverage.slowest = {}, []
 

@@ -32,8 +32,8 @@ KILLED_S = 10.0
 class Child:
     """One process and its session."""
 
-    def __init__(self, words: list[str], folder: Path, end_s: float) -> None:
-        """Its standard output goes to `out` in the folder, its standard error to `log`.  Raises OSError."""
+    def __init__(self, words: list[str], folder: Path, end_s: float, out_name: str = "out") -> None:
+        """Its standard output goes to `out_name` in the folder, its standard error to `log`.  Raises OSError."""
         self.why = ""
         """For what it is being ended; empty is nothing."""
         self._end_s = end_s
@@ -41,7 +41,7 @@ class Child:
         self._kill_at = float("inf")
         self._doing = ""
         command = [sys.executable, "-P", "-m", WORKER, str(os.getpid()), *words]
-        with (folder / "out").open("wb") as out, (folder / "log").open("ab") as log:
+        with (folder / out_name).open("wb") as out, (folder / "log").open("ab") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=out, stderr=log, start_new_session=True
             )

@@ -2,24 +2,30 @@
 
 The rules:
 
-1.  A failure is the same in both nights if its signature is (`harness.campaign.signature`).
+1.  A failure is the same in both nights if its code, system and planted bug are.  A night of a version before 0.3 has
+    no codes, so against it the promise stands for the code.
 2.  `chance` of a failure that came in one night alone: that all its runs fall into that night, if both nights were
-    equally bad.  It is high where a night was short, or the failure is rare.
-3.  Times without a leader are compared for each kind of fault, in each world, with the rank test and the rules of
+    equally bad (Fisher's exact test).  Only runs of its system count, in the worlds where it came.
+3.  A failure of the earlier night is *gone* only if the later one made such runs.  Otherwise it was *not run*.
+4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier night, or
+    its chance is below `LEVEL`, which all failures share.  One bug breaks promises in several ways, some of them
+    rarely: a night that happens to show one more of them says nothing about the code.
+5.  Times without a leader are compared for each kind of fault, in each world, with the rank test and the rules of
     `harness.runs.failover.baseline`.
-4.  It is worse if there is a new failure that nobody expected, or a time got longer.  It is unknown, and not "not
-    worse", if the later night could not have shown it: it is blind, made no runs of a system or world of the earlier
-    one, or left out a kind of fault.
+6.  The later night is worse if a failure or a time is.  It is unknown, and not "not worse", if it could not have shown
+    that: it is blind, made no runs of a system or world of the earlier one, or left out a kind of fault.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 
+from checker.names import family
 from checker.promises.base import Valid
 from harness import UsageError
 from harness.campaign import figures
@@ -39,8 +45,12 @@ LISTED_MAX = 30
 class FailureInNights(msgspec.Struct, frozen=True):
     """A failure that only one of the nights shows."""
 
-    change: Literal["new", "gone"]
+    change: Literal["new", "gone", "not run"]
+    worse: bool
+    """Of a new one: chance does not explain it, and nobody expected it."""
     promise: str
+    code: str
+    """Empty where a night has no codes."""
     message: str
     system: str
     bug: str
@@ -49,7 +59,7 @@ class FailureInNights(msgspec.Struct, frozen=True):
     failed: int
     """Runs that failed so, in its night."""
     runs: int
-    """All runs of the system in its night, and in the other one."""
+    """The runs that could have failed so, in its night and in the other one."""
     runs_of_other: int
     chance: float
     folder: str
@@ -101,6 +111,14 @@ class ComparedNights(msgspec.Struct, frozen=True, kw_only=True):
     reached: tuple[ReachedByNight, ReachedByNight]
 
 
+class _Identity(NamedTuple):
+    """What makes a failure the same in two nights; `what` is its code, or its promise."""
+
+    what: str
+    system: str
+    bug: str
+
+
 class _ReadNight:
     """One of the two."""
 
@@ -118,10 +136,14 @@ class _ReadNight:
                 what = f"the campaign ran the setting {setting!r}, which this plan does not have"
                 raise UsageError(what, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
 
-    @property
-    def groups(self) -> dict[str, Group]:
-        groups: dict[str, Group] = self.found.tally.groups
-        return groups
+    def failures(self, *, by_code: bool) -> dict[_Identity, list[Group]]:
+        """The groups of each failure, those that nobody expected first."""
+        failures: dict[_Identity, list[Group]] = {}
+        for group in self.verdict.groups:
+            signature = group.failure.signature
+            what = signature.code if by_code else family(signature.promise)
+            failures.setdefault(_Identity(what, signature.system, signature.bug), []).append(group)
+        return failures
 
     def runs(self) -> dict[tuple[str, str], int]:
         """By world and system."""
@@ -131,8 +153,18 @@ class _ReadNight:
             runs[key] = runs.get(key, 0) + counted.valid + counted.invalid
         return {key: count for key, count in runs.items() if count}
 
-    def runs_of(self, system: str) -> int:
-        return sum(count for (_, name), count in self.runs().items() if name == system)
+    def runs_of(self, failure: _Identity, worlds: Collection[str]) -> int:
+        """The runs of its system in these worlds: those with its planted bug, or all if none had that."""
+        by_bug: Counter[str] = Counter()
+        for (world, setting, _), counted in self.found.tally.by.items():
+            if world in worlds and self.systems[setting] == failure.system:
+                by_bug[self.found.tally.planted.get(setting, "")] += counted.valid + counted.invalid
+        return by_bug[failure.bug] or (by_bug.total() if failure.bug else 0)
+
+    def broke(self, failure: _Identity) -> bool:
+        """Whether its system, with the same planted bug, failed in any way."""
+        signatures = (group.failure.signature for group in self.verdict.groups)
+        return any((signature.system, signature.bug) == (failure.system, failure.bug) for signature in signatures)
 
     def cells(self) -> set[str]:
         """Every fault with its target, and every shape of partition, that came into force."""
@@ -143,11 +175,17 @@ class _ReadNight:
 def compare(before: Path, after: Path) -> ComparedNights:
     """Compare two campaigns' folders.  Raises UsageError."""
     old, new = _ReadNight(before), _ReadNight(after)
-    failures = [*_only(new, old, "new"), *_only(old, new, "gone")]
+    by_code = all(group.failure.signature.code for night in (old, new) for group in night.verdict.groups)
+    earlier, later = old.failures(by_code=by_code), new.failures(by_code=by_code)
+    failure_level = LEVEL / max(1, len(earlier | later))
+    failures = [
+        *(_new(key, groups, new, old, failure_level) for key, groups in later.items() if key not in earlier),
+        *(_only_in(old, new, key, groups) for key, groups in earlier.items() if key not in later),
+    ]
     pairs = list(_pairs(old.found.sum.coverage, new.found.sum.coverage))
     level = LEVEL / max(1, len(pairs))
     times = [_time(world, fault, was, now, level) for world, fault, was, now in pairs]
-    fresh = [failure for failure in failures if failure.change == "new" and not failure.expected]
+    fresh = [failure for failure in failures if failure.worse]
     longer = [time for time in times if time.result == "worse"]
     doubts = list(_doubts(old, new))
     valid: Valid = False if fresh or longer else "unknown" if doubts else True
@@ -155,44 +193,50 @@ def compare(before: Path, after: Path) -> ComparedNights:
         *([number(len(fresh), "new failure")] if fresh else []),
         *([f"{number(len(longer), 'time')} without a leader got longer"] if longer else []),
     ]
+    rare = sum(failure.change == "new" and not (failure.worse or failure.expected) for failure in failures)
+    fine = "Nothing got worse" + (f", but for {number(rare, 'new failure')} that chance can explain" if rare else "")
     return ComparedNights(
         before=str(before),
         after=str(after),
         valid=valid,
-        summary=f"Worse: {', '.join(worse)}" if worse else f"Unknown: {doubts[0]}" if doubts else "Nothing got worse",
+        summary=f"Worse: {', '.join(worse)}" if worse else f"Unknown: {doubts[0]}" if doubts else fine,
         doubts=doubts,
         notes=["the settings or mixes of the two plans differ"] if _differ(old.plan, new.plan) else [],
         failures=failures,
-        in_both=len(old.groups.keys() & new.groups.keys()),
+        in_both=len(earlier.keys() & later.keys()),
         times=times,
         level=level,
         reached=(_reached(old, new), _reached(new, old)),
     )
 
 
-def _only(night: _ReadNight, other: _ReadNight, change: Literal["new", "gone"]) -> Iterator[FailureInNights]:
-    for group in night.verdict.groups:
-        signature = group.failure.signature
-        if signature.key in other.groups:
-            continue
-        failed, runs, others = (
-            sum(group.runs.values()),
-            night.runs_of(signature.system),
-            other.runs_of(signature.system),
-        )
-        yield FailureInNights(
-            change,
-            signature.promise,
-            group.failure.message,
-            signature.system,
-            signature.bug,
-            group.setting in night.verdict.expected,
-            failed,
-            runs,
-            others,
-            all_in_one(failed, runs, others),
-            group.failure.folder,
-        )
+def _only_in(night: _ReadNight, other: _ReadNight, key: _Identity, groups: list[Group]) -> FailureInNights:
+    """A failure that only `night` shows, as if that were the earlier one."""
+    first = groups[0]
+    failed = sum(count for group in groups for count in group.runs.values())
+    worlds = {world for group in groups for world in group.runs}
+    runs, others = night.runs_of(key, worlds), other.runs_of(key, worlds)
+    return FailureInNights(
+        change="gone" if others else "not run",
+        worse=False,
+        promise=first.failure.signature.promise,
+        code=first.failure.signature.code,
+        message=first.failure.message,
+        system=key.system,
+        bug=key.bug,
+        expected=first.setting in night.verdict.expected,
+        failed=failed,
+        runs=runs,
+        runs_of_other=others,
+        chance=all_in_one(failed, runs, others),
+        folder=first.failure.folder,
+    )
+
+
+def _new(key: _Identity, groups: list[Group], new: _ReadNight, old: _ReadNight, level: float) -> FailureInNights:
+    failure = _only_in(new, old, key, groups)
+    worse = not failure.expected and (not old.broke(key) or failure.chance < level)
+    return msgspec.structs.replace(failure, change="new", worse=worse)
 
 
 def all_in_one(failed: int, runs: int, others: int) -> float:
@@ -253,13 +297,16 @@ def _reached(night: _ReadNight, other: _ReadNight) -> ReachedByNight:
 # ---- in words --------------------------------------------------------------------------------------------------------
 
 
+_TITLES = {"new": "New failures:", "gone": "Gone failures:", "not run": "Failures whose system did not run again:"}
+
+
 def table(found: ComparedNights) -> str:
     """The comparison for the terminal."""
     lines = [f"{found.summary}.", "", *_columns(found)]
-    for change in ("new", "gone"):
+    for change, title in _TITLES.items():
         of_it = [failure for failure in found.failures if failure.change == change]
         if of_it:
-            lines += ["", f"{change.capitalize()} failures:", *map(_failure, of_it)]
+            lines += ["", title, *map(_failure, of_it)]
     if found.in_both:
         lines += ["", f"{number(found.in_both, 'failure')} in both nights."]
     if found.times:
@@ -287,10 +334,11 @@ def _failure(failure: FailureInNights) -> str:
     planted = f" (planted: {failure.bug})" if failure.bug else ""
     expected = ", expected" if failure.expected else ""
     chance = f"{failure.chance:.0%}" if failure.chance >= 0.01 else "under 1%"
+    other = f"none of {failure.runs_of_other} in the other night; by chance: {chance}"
     return (
         f"  {failure.promise}: {failure.message}{planted}{expected}\n"
-        f"    {failure.failed} of {number(failure.runs, 'run')}, none of {failure.runs_of_other} in the other night; "
-        f"by chance: {chance}"
+        f"    {failure.failed} of {number(failure.runs, 'run')}, "
+        f"{other if failure.runs_of_other else f'and the other night made no such runs of {failure.system}'}"
     )
 
 

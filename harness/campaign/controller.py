@@ -15,7 +15,9 @@ The rules:
     rests in between, longer each time, up to `REST_MAX_S`.
 3.  No run is begun when the disk is too full for one as large as the largest so far.  When the disk is full all the
     same, everything is ended, and the room that was kept for it (`BALLAST`) is used to write down what there is.
-4.  When the time is up no run is begun that would not be over by then; what follows failures has `AFTER_S` more.
+4.  When the time is up no run is begun that would not be over by then; repeats, and what follows failures, have
+    `AFTER_S` more.
+5.  A run that is unknown because of its hosts is repeated once, with the same seed.  The repeat counts in its place.
 """
 
 from __future__ import annotations
@@ -52,12 +54,14 @@ LOOK_S = 0.1
 ALIVE_S = 30.0
 REST_S, REST_MAX_S = 2.0, 300.0
 AFTER_S = 900.0
-"""For what follows failures, after the time is up."""
+"""For repeats and for what follows failures, after the time is up."""
 REPORT_S = 300.0
 """For the report to be written."""
 TRIES = 3
 """Maximum number of times that a batch is started without finishing a seed."""
 INTERRUPTED = "interrupted"
+JUDGE_OUT = "judge.out"
+"""The standard output of a run's judge, which reads that of the run."""
 
 
 @dataclass
@@ -208,15 +212,19 @@ class Controller:
         job = open_.job
         if job.kind == "hosts":
             here = place.kind == "hosts" and place.name == job.place
-            return here and (open_.ended or (not self._stop and now >= place.rest_until))
+            may_begin = not self._stop or (bool(job.repeats) and self._is_overtime())
+            return here and (open_.ended or (may_begin and now >= place.rest_until))
         if job.kind == "simulate":
             # One that has begun may hold violations, and they count only when it ends.
             return place.kind == "simulate" and (not self._stop or (self._stop == DONE and open_.begun))
         return place.kind != "hosts" and self._stop in ("", DONE)
 
     def _follow_ups_left(self) -> bool:
-        late = time.monotonic() - self._began >= self._length_s + AFTER_S
-        return self._stop == DONE and not late and any(not o.job.is_run for o in self.books.waiting)
+        return self._is_overtime() and any(o.job.repeats or not o.job.is_run for o in self.books.waiting)
+
+    def _is_overtime(self) -> bool:
+        """Whether the time is up, but not yet for repeats and for what follows failures."""
+        return self._stop == DONE and time.monotonic() - self._began < self._length_s + AFTER_S
 
     # ---- a job -----------------------------------------------------------------------------------------------------
 
@@ -230,15 +238,9 @@ class Controller:
             folder.mkdir(parents=True, exist_ok=True)
             if judge or (open_.ended and job.kind == "hosts"):
                 place.judging = True
-                how = (
-                    "cut"
-                    if open_.why == INTERRUPTED
-                    else "whole"
-                    if open_.code in exits.JUDGED and not open_.why
-                    else ""
-                )
-                why = open_.why or ("" if how else follow.ending(open_.code, folder / "log"))
-                words = ["judge", str(self.folder), job.id, how or "failed", why]
+                how = _how_it_ended(open_)
+                why = follow.ending(open_.code, folder) if how == "failed" else open_.why
+                words = ["judge", str(self.folder), job.id, how, why]
             elif job.kind == "hosts":
                 words = self._run_on_hosts(job, folder)
             elif job.kind == "simulate":
@@ -247,7 +249,7 @@ class Controller:
             else:
                 shutil.rmtree(follow.small(self.folder, job), ignore_errors=True)
                 words = follow.words(job, self.folder, deadlines.shrink_s)
-            place.child = Child(words, folder, deadlines.end_s)
+            place.child = Child(words, folder, deadlines.end_s, JUDGE_OUT if place.judging else "out")
         except OSError as error:
             self.books.no_room(error)
             if self._full:
@@ -300,7 +302,7 @@ class Controller:
                 place.open = None
                 return
             if found is None:
-                because = why or follow.ending(code, folder / "log")
+                because = why or follow.ending(code, folder, JUDGE_OUT)
                 found = CountedOutcome(unknown=1, harness=[self._trouble(job, f"it could not be judged: {because}")])
             self._count(place, found)
         elif job.kind == "hosts":
@@ -330,7 +332,7 @@ class Controller:
             if self._stop and self._stop != DONE:
                 place.open = None
                 return
-            reason = why or follow.ending(code, folder / "log")
+            reason = why or follow.ending(code, folder)
             found = given_up(folder, open_.job, self._trouble(open_.job, reason))
         place.tries, place.done = 0, -1
         self.books.note("end", id=open_.job.id, code=code, why=why)
@@ -383,6 +385,7 @@ class Controller:
         for group in self.books.tally.groups.values():  # a kill between counting a failure and planning what follows it
             if not group.said and not any(o.job.group == group.id for o in self.books.tally.open.values()):
                 self.books.follow_up(group)
+        self.books.plan_repeats()
 
     def _take_up_job(self, open_: Open) -> None:
         job = open_.job
@@ -464,6 +467,13 @@ class Controller:
 
         with signals.handled(signals.ENDING, stop):
             yield
+
+
+def _how_it_ended(run: Open) -> str:
+    """See `harness.campaign.host_run.judge`."""
+    if run.why:
+        return "cut" if run.why == INTERRUPTED else "late"
+    return "whole" if run.code in exits.JUDGED else "failed"
 
 
 def _rss_mb() -> float:

@@ -43,7 +43,7 @@ class FigureRow(msgspec.Struct):
     mix: str
     seed: int
     word: str
-    """valid, invalid, unknown, cut"""
+    """valid, invalid, unknown, cut; or repeated: it was unknown because of its hosts, and its repeat counts."""
     bug: str
     canary: bool
     seconds: Measure
@@ -54,6 +54,8 @@ class FigureRow(msgspec.Struct):
     harness: str
     complaints: Amount = 0
     """Errors that its servers themselves reported."""
+    repeats: str = ""
+    """The id of the run that it repeats."""
 
 
 class Told(msgspec.Struct):
@@ -176,6 +178,8 @@ def _add(total: Sum, campaign: Path, job: Job, counted: Counted, at: float, stat
             of_kind = total.complaints.setdefault(one.signature, Complained(one, found.folder))
             of_kind.count += one.count
             of_kind.runs += 1
+    if job.repeats and not counted.cut:
+        _withdraw(total, job.repeats)
     if job.kind == "hosts":
         _row(total, job, counted, found, at)
     system = found.system if world == HOSTS else job.system
@@ -183,8 +187,16 @@ def _add(total: Sum, campaign: Path, job: Job, counted: Counted, at: float, stat
         total.systems.add(system)
 
 
+def _withdraw(total: Sum, name: str) -> None:
+    """The run with this id was repeated, so it is no longer among those that are unknown, or failed in the harness."""
+    total.unknowns = [told for told in total.unknowns if told.id != name]
+    total.harness = [told for told in total.harness if told.id != name]
+    for row in total.rows:
+        if row.id == name:
+            row.word = "repeated"
+
+
 def _row(total: Sum, job: Job, counted: Counted, found: outcomes.CountedOutcome, at: float) -> None:
-    word = next((w for w in ("invalid", "unknown", "cut", "valid") if getattr(counted, w)), "unknown")
     total.rows.append(
         FigureRow(
             job.id,
@@ -193,7 +205,7 @@ def _row(total: Sum, job: Job, counted: Counted, found: outcomes.CountedOutcome,
             job.servers,
             job.mix,
             job.seed,
-            word,
+            counted.word,
             job.bug,
             job.canary,
             found.seconds,
@@ -203,10 +215,11 @@ def _row(total: Sum, job: Job, counted: Counted, found: outcomes.CountedOutcome,
             found.folder,
             found.harness[0].why if found.harness else "",
             sum(one.count for one in found.complaints),
+            job.repeats,
         )
     )
     if len(total.rows) > ROWS_MAX:
-        plain = next((row for row in total.rows if row.word == "valid"), total.rows[0])
+        plain = next((row for row in total.rows if row.word == "valid" and not row.repeats), total.rows[0])
         total.rows.remove(plain)
         total.rows_left_out += 1
 

@@ -14,6 +14,7 @@ import msgspec
 
 from checker.history import NO_JSON
 from harness.campaign.journal import Job
+from harness.results import files
 from harness.results.explained import Explained
 
 KINDS = ("replay", "shrink")
@@ -35,11 +36,11 @@ def small(campaign: Path, job: Job) -> Path:
     return campaign / "failures" / job.group / "small"
 
 
-def said(job: Job, campaign: Path, code: int, why: str, out: Path, log: Path) -> dict[str, Any]:
+def said(job: Job, campaign: Path, code: int, why: str, folder: Path) -> dict[str, Any]:
     """What it came to, for the journal: `ok`, `words`, and for a smaller run what there is to tell of it."""
-    found = _result(out)
-    if why or found is None:
-        return {"ok": False, "words": why or ending(code, log).replace(f"{campaign}/", "")}
+    found = printed(folder)
+    if why or not found or "error" in found:
+        return {"ok": False, "words": why or ending(code, folder).replace(f"{campaign}/", "")}
     if job.kind == "replay":
         same = bool(found.get("same")) and found.get("verdict_same") is True
         if same:
@@ -62,24 +63,25 @@ def _why(found: dict[str, Any]) -> list[str]:
         return []
 
 
-def _result(out: Path) -> dict[str, Any] | None:
+def printed(folder: Path, out_name: str = "out") -> dict[str, Any]:
+    """The JSON object that the child of this folder printed, its result or its error; empty if there is none."""
     try:
-        if out.stat().st_size > SAID_BYTES_MAX:
-            return None
-        found = json.loads(out.read_bytes())
+        found = json.loads(files.read(folder / out_name, SAID_BYTES_MAX))
     except (OSError, *NO_JSON):
-        return None
-    return found if isinstance(found, dict) and "error" not in found else None
+        return {}
+    return found if isinstance(found, dict) else {}
 
 
-def ending(code: int, log: Path) -> str:
-    """Why a child ended that the campaign did not end: the signal, the error that it logged, or its exit code.
+def ending(code: int, folder: Path, out_name: str = "out") -> str:
+    """Why the child of this folder ended by itself: the signal, its error, its last logged line, or its exit code.
 
     What a killed process logged last is no reason.
     """
     if code < 0:
         return f"its process was killed by {_name_of(-code)}"
-    return last_words(log) or f"its process ended with code {code}"
+    result = printed(folder, out_name)
+    error = str(result.get("error") or result.get("failure") or "")
+    return (error.partition("\n")[0] or _last_line(folder / "log") or f"its process ended with code {code}")[:500]
 
 
 def _name_of(number: int) -> str:
@@ -89,14 +91,11 @@ def _name_of(number: int) -> str:
         return f"signal {number}"
 
 
-def last_words(log: Path) -> str:
-    """The error that a command ended with: its last line that says so, or its last line."""
+def _last_line(log: Path) -> str:
     try:
         with log.open("rb") as file:
             size = file.seek(0, 2)
             file.seek(max(0, size - 8192))
-            lines = [line.strip() for line in file.read().decode(errors="replace").splitlines() if line.strip()]
+            return file.read().decode(errors="replace").strip().rpartition("\n")[2].strip()
     except OSError:
         return ""
-    told = [line for line in lines if line.startswith("onethrone: ")]
-    return (told or lines or [""])[-1].removeprefix("onethrone: ")[:500]

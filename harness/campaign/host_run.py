@@ -8,83 +8,99 @@ from pathlib import Path
 
 import msgspec
 
-from checker.history import HistoryError, read
-from checker.verdict import check
-from checker.vocabulary import RunOp, ValueProblem
-from harness.campaign import coverage
+from checker.history import HistoryError
+from checker.verdict import Verdict, check
+from checker.vocabulary import ValueProblem
+from harness.campaign import coverage, follow
 from harness.campaign import outcome as outcomes
 from harness.campaign.journal import Job, spec_in
 from harness.campaign.outcome import CountedOutcome, Trouble, failure_of
 from harness.campaign.plan import PLAN, CampaignPlan
 from harness.campaign.plan import load as load_plan
 from harness.results import verdict_file
+from harness.results.exits import HOSTS_FAILED
+from harness.results.extras import optional
 
 THINNED = ("results.json", "plan.toml", "schedule.json", "history.jsonl.gz")
 """What is left of a passing run on hosts."""
 
+HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
+"""Codes of the reasons for which a run's hosts make it unknown."""
+SYSTEM_REASONS = frozenset({"crashed", "slow-boot", "contradicted"})
+"""Codes of the reasons that point at the system under test.  A repeat that goes well must not hide them."""
+
 
 def judge(campaign: Path, folder: Path, how: str, why: str) -> None:
-    """`how` it ended: "whole"; "failed", in the harness, for the reason `why`; or "cut", by the campaign's own end."""
+    """Judges the run in a job's folder, and saves the outcome there.
+
+    `how` it ended: "whole"; "failed", in the harness, for the reason `why`; "late", at a deadline, which `why` names;
+    or "cut", by the campaign's own end.
+    """
     plan = load_plan(campaign / PLAN)
     job = spec_in(folder).job
     run = run_folder(folder)
     log = str((folder / "log").relative_to(campaign))
     found = CountedOutcome()
     trouble = Trouble(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
+    hosts_failed = follow.printed(folder).get(HOSTS_FAILED) is True
+    codes: set[str] = set()
     if run is None or not (run / "history.jsonl").exists():
         trouble.why = why or "it left no history"
+        hosts_failed |= how == "late"  # before the history begins, a run waits for nothing but its hosts
         found.judged("unknown", cut=how == "cut")
         if how != "cut":
             found.harness.append(trouble)
     else:
         found.folder = trouble.folder
         try:
-            _of_history(run, plan, job, how, trouble, found)
+            verdict = check(run)
         except (HistoryError, ValueProblem) as error:
             trouble.why = f"its history cannot be judged: {error}"
             found.judged("unknown")
             found.harness.append(trouble)
-        if found.valid and not job.bug and not found.complaints:
-            thin(run)
+        else:
+            codes = {reason.code for reason in verdict.unknown}
+            _count(verdict, plan, job, how, trouble, found)
+            _add_extras(run, verdict, job, found)
+    by_hosts = (hosts_failed or bool(codes & HOST_REASONS)) and not codes & SYSTEM_REASONS
+    found.repeat = by_hosts and bool(found.unknown) and not (job.repeats or job.canary)
     found.bytes = outcomes.size_of(folder)
     outcomes.save(found, folder)
 
 
-def _of_history(run: Path, plan: CampaignPlan, job: Job, how: str, trouble: Trouble, found: CountedOutcome) -> None:
-    from harness.report.page import system_and_version, write_report
-
-    verdict = check(run)
+def _count(verdict: Verdict, plan: CampaignPlan, job: Job, how: str, trouble: Trouble, found: CountedOutcome) -> None:
     whole = how == "whole"
     found.judged(verdict.valid if whole or verdict.valid is False else "unknown", cut=how == "cut")
     found.summary = verdict.summary
-    found.system = system_and_version(run)
     found.complaints = verdict.complaints
     found.seconds, found.ops = verdict.run["length_s"], verdict.run["ops"]
     if verdict.valid is False:
-        hosts = _ensemble(run)
-        failure = failure_of(verdict, hosts, job.bug, job.seed, plan.setting(job.setting).system_name)
+        failure = failure_of(verdict, plan.setting(job.setting), job.bug, job.seed)
         failure.folder = found.folder
         found.failed(failure)
     elif whole and verdict.valid == "unknown":
         found.unknowns.append(msgspec.structs.replace(trouble, why=verdict.summary))
-    if how == "failed":
+    if how in ("failed", "late"):
         found.harness.append(trouble)
-    if not job.bug:
-        found.coverage = coverage.read_history(run)
-        for stretch in found.coverage.slowest:
-            stretch.run = found.folder
+
+
+def _add_extras(run: Path, verdict: Verdict, job: Job, found: CountedOutcome) -> None:
+    """Adds the coverage, writes a missing report, and makes a passing run small.  None of it can cost the verdict."""
+    from harness.report.page import report_run, system_and_version
+
+    with optional(f"{run}: its coverage cannot be counted"):
+        found.system = system_and_version(run)
+        if not job.bug:
+            found.coverage = coverage.read_history(run)
+            for stretch in found.coverage.slowest:
+                stretch.run = found.folder
     if not (run / "report.html").exists():
-        from harness.results.rerun import rerun_command
-
-        verdict_file.write(verdict, run / "results.json")
-        write_report(run, verdict, run / "report.html", rerun_command(run))
-
-
-def _ensemble(run: Path) -> list[str]:
-    for op in read(run):
-        value = msgspec.convert(op.value, RunOp) if op.f == "run" else None
-        return list(value.ensemble) if value is not None else []
-    return []
+        with optional(f"{run}: the verdict cannot be written"):
+            verdict_file.write(verdict, run / "results.json")
+        report_run(run, verdict)
+    if found.valid and not job.bug and not found.complaints:
+        with optional(f"{run}: it cannot be made small"):
+            thin(run)
 
 
 def run_folder(folder: Path) -> Path | None:

@@ -24,7 +24,7 @@ Crash rules
     done, the others after it was done.
 2.  A write that fails half-way (the disk is full) is taken back; the error is raised.
 3.  A last line that is cut is what a crash leaves: the reader leaves it out, and a writer that goes on takes it away.
-4.  A job that was begun and not ended was under way when the controller died.  It is never run again from the start:
+4.  A job that was begun and not ended was under way when the controller died.  It is not begun again under its id:
     what is there of it is judged (a run on hosts), or it goes on where it was (a batch of seeds, which has a file of
     its own with a line a seed).
 5.  Only `count` counts, and there is one of an id: a second one is an error that names the line.
@@ -82,6 +82,8 @@ class Job(msgspec.Struct, omit_defaults=True):
     """The folder of the failing run that it follows, in the campaign's."""
     guided: bool = False
     """The batch is a guided search."""
+    repeats: str = ""
+    """The id of the run that this one repeats, because its hosts made it unknown."""
 
     @property
     def is_run(self) -> bool:

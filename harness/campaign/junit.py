@@ -3,7 +3,8 @@
     <testsuites> <testsuite name="hosts"> <testcase> [<failure> | <error> | <skipped>] ...
 
 A broken promise is a `failure`, what is unknown or failed in the harness an `error`, and a run that the campaign itself
-cut is `skipped`.  With `fail_on_complaints` a run whose servers reported errors is a `failure`, too.  What a setting
+cut is `skipped`, as is one whose repeat counts in its place.
+With `fail_on_complaints` a run whose servers reported errors is a `failure`, too.  What a setting
 expects to be broken is no failure.  The first case is the campaign's verdict: it passes exactly when the campaign is
 valid.
 """
@@ -60,12 +61,16 @@ def _hosts(suites: ET.Element, night: Night, verdict: CampaignVerdict) -> None:
             continue
         bug = f", planted {row.bug}" if row.bug else ""
         name = f"{row.id}: {row.setting}, {row.servers} servers, {row.mix}, seed {row.seed}{bug}"
+        name += f", repeats {row.repeats}" if row.repeats else ""
         case = _case(suite, name, HOSTS, row.seconds)
         if row.word == "invalid" and row.setting in verdict.expected:
             continue
         complained = verdict.complaints_fail and row.complaints and row.setting not in verdict.expected
         if row.word == "invalid" or complained:
             _tell(case, "failure", row.summary, row.folder)
+        elif row.word == "repeated":
+            repeat = night.tally.repeats[row.id]
+            _tell(case, "skipped", f"{repeat}. {repeat.first.repeat}", row.folder)
         elif row.harness:
             _tell(case, "error", row.harness, row.folder, "harness")
         elif row.word == "unknown":

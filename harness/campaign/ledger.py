@@ -155,6 +155,8 @@ class Books:
             found.valid, found.invalid, found.unknown, found.cut, len(found.harness), found.seconds, found.ops,
             found.bytes, found.groups, complained=int(bool(found.complaints)),
         )  # fmt: skip
+        if found.repeat:
+            runs.repeat = [*found.harness, *found.unknowns][0].why
         for failure in found.failures if not job.canary else ():
             key = failure.signature.key
             if key not in known and key not in {f.signature.key for f in runs.new}:
@@ -168,7 +170,17 @@ class Books:
             group = known.get(failure.signature.key)
             if group is not None:
                 self.follow_up(group)
+        self.plan_repeats()
         self.thin()
+
+    def plan_repeats(self) -> None:
+        """Plans a repeat of each run that needs one, and has none under way.  A repeat that was cut does not count."""
+        planned = {each.job.repeats for each in self.tally.open.values()}
+        for name, repeat in self.tally.repeats.items():
+            if not repeat.word and name not in planned:
+                job = msgspec.structs.replace(repeat.job, id=f"h{self.tally.jobs['hosts'] + 1:05}", repeats=name)
+                self.note("plan", job=msgspec.to_builtins(job))
+                self.waiting.append(self.tally.open[job.id])
 
     def _tell(self, job: Job, found: CountedOutcome) -> None:
         what = f"{job.setting}, {job.servers} servers, {job.mix}"
@@ -176,6 +188,8 @@ class Books:
         if job.kind == "hosts":
             trouble = f"  ({found.harness[0].why.splitlines()[0]})" if found.harness else ""
             word = "invalid" if found.invalid else "valid" if found.valid else "cut" if found.cut else "unknown"
+            what += f", repeats {job.repeats}" if job.repeats else ""
+            word += " because of its hosts, so it is repeated" if found.repeat else ""
             self._say(f"{job.id}  {job.place}  seed {job.seed}  {what}: {word}{trouble}")
         else:
             counts = ((found.valid, "valid"), (found.invalid, "invalid"), (found.unknown, "unknown"))
@@ -197,7 +211,7 @@ class Books:
     def followed(self, job: Job, code: int, why: str) -> None:
         """What replaying or shrinking came to."""
         folder = self.folder / "failures" / job.group / job.kind
-        said = follow.said(job, self.folder, code, why, folder / "out", folder / "log")
+        said = follow.said(job, self.folder, code, why, folder)
         self.note("count", id=job.id, said=said)
         self.counted = True
         self._say(f"{job.id}  {said.get('story') or said.get('words')}")

@@ -24,6 +24,9 @@ def of_night(folder: Path) -> str:
     parts += [_failure(folder, group, verdict) for group in verdict.groups]
     if verdict.doubts:
         parts.append("### Not shown\n\n" + "\n".join(f"- {text(doubt)}" for doubt in verdict.doubts))
+    if tally.repeats:
+        repeats = [f"- {text(f'{repeat}. {repeat.first.repeat}')}" for repeat in tally.repeats.values()]
+        parts.append("### Repeated runs\n\n" + "\n".join(repeats))
     return "\n\n".join(parts) + "\n"
 
 

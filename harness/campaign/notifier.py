@@ -66,7 +66,7 @@ class Notifier:
         if code is None:
             return False
         if code:
-            why = self._child.why or follow.ending(code, self._books.folder / ".notify" / "log")
+            why = self._child.why or follow.ending(code, self._books.folder / ".notify")
             self._say(f"the webhook was not called: {why}")
         self._child = None
         return True

@@ -15,12 +15,11 @@ from checker.history import NO_JSON
 from checker.promises.base import Valid
 from checker.reported_errors import ReportedError
 from checker.verdict import Verdict
-from harness.campaign import signature
 from harness.campaign.coverage import Coverage
+from harness.campaign.plan import VIOLATION, Setting
 from harness.campaign.ranges import Amount, Measure, RunsOfJob
 from harness.campaign.signature import Signature
 from harness.results import files
-from harness.systems import registry
 
 FILE = "outcome.json"
 LISTED_MAX = 50
@@ -41,13 +40,12 @@ class Failure(msgspec.Struct, omit_defaults=True):
     """The run's, in the campaign's folder; empty: it was not kept."""
 
 
-def failure_of(verdict: Verdict, hosts: list[str], bug: str, seed: int, system: str = registry.DEFAULT) -> Failure:
-    """Of a verdict with a violation."""
-    violation = signature.first(verdict)
-    assert violation is not None
-    also = sorted({v.promise for v in verdict.violations} - {violation.promise})
-    of = signature.of(violation, hosts, system, bug)
-    return Failure(of, violation.message, seed, round(violation.time / 1e9, 3), also)
+def failure_of(verdict: Verdict, setting: Setting, bug: str, seed: int) -> Failure:
+    """The failure of a run with a violation.  Its first violation decides the group; later ones may follow from it."""
+    first = verdict.violations[0]
+    also = sorted({violation.promise for violation in verdict.violations} - {first.promise})
+    signature = Signature(first.promise, first.code, setting.system_name, bug, setting.expect == VIOLATION)
+    return Failure(signature, first.message, seed, round(first.time / 1e9, 3), also)
 
 
 class Trouble(msgspec.Struct, omit_defaults=True):
@@ -87,6 +85,8 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
     marks: dict[str, Amount] = {}
     complaints: list[ReportedError] = []
     """What the servers of a run on hosts themselves reported as wrong."""
+    repeat: bool = False
+    """The run is unknown because of its hosts, so it is to be repeated."""
 
     @property
     def runs(self) -> int:

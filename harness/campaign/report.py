@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from checker.names import CODES
 from harness.campaign import coverage, figures, junit
 from harness.campaign.coverage import Coverage, Lengths
 from harness.campaign.figures import Night
@@ -114,6 +115,10 @@ def build(campaign: Path, plan: CampaignPlan, found: Night) -> dict[str, Any]:
         "rows_left_out": total.rows_left_out,
         "unknowns": [_told(told) for told in total.unknowns],
         "harness": [_told(told) for told in total.harness],
+        "repeats": [
+            {"id": name, "seed": each.job.seed, "why": visible(each.first.repeat), "by": each.by, "word": each.word}
+            for name, each in tally.repeats.items()
+        ],
         "over_time": _over_time(found),
         "coverage": _coverage(total, kinds),
         "states": {
@@ -161,7 +166,8 @@ def _group(group: Group, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[s
     return {
         "id": group.id,
         "promise": failure.signature.promise,
-        "shape": visible(failure.signature.shape),
+        "code": visible(failure.signature.code),
+        "severity": CODES[failure.signature.code].severity if failure.signature.code in CODES else None,
         "message": visible(failure.message),
         "bug": failure.signature.bug,
         "system": failure.signature.system,

@@ -46,10 +46,17 @@ class Counted(msgspec.Struct, omit_defaults=True):
     """Group -> folders of its runs that are kept."""
     complained: RunsOfJob = 0
     """Of the runs, those whose servers themselves reported errors."""
+    repeat: str = ""
+    """Why the run is unknown, if that is because of its hosts.  It counts until its repeat does."""
 
     @property
     def runs(self) -> int:
         return self.valid + self.invalid + self.unknown + self.cut
+
+    @property
+    def word(self) -> str:
+        """How a single run ended."""
+        return next((word for word in ("invalid", "unknown", "cut", "valid") if getattr(self, word)), "unknown")
 
     def add(self, other: Counted) -> None:
         for name in ("valid", "invalid", "unknown", "cut", "harness", "complained", "seconds", "ops", "bytes"):
@@ -85,6 +92,20 @@ class Open(msgspec.Struct):
     ended: bool = False
     code: int = 0
     why: str = ""
+
+
+class Repeat(msgspec.Struct):
+    """A run that was unknown because of its hosts, and what became of its repeat."""
+
+    job: Job
+    first: Counted
+    by: str = ""
+    word: str = ""
+    """The id and the verdict of the repeat; empty until it is counted."""
+
+    def __str__(self) -> str:
+        then = f"{self.by} repeated it, and is {self.word}" if self.word else "its repeat is not counted yet"
+        return f"{self.job.id} (seed {self.job.seed}) was unknown because of its hosts; {then}"
 
 
 class Flown(msgspec.Struct):
@@ -152,6 +173,8 @@ class Tally:
         self.places: dict[str, Used] = {}
         self.groups: dict[str, Group] = {}
         self.open: dict[str, Open] = {}
+        self.repeats: dict[str, Repeat] = {}
+        """By the id of the run that needed one."""
         self.dealt: dict[str, int] = {}
         """Place -> cards that were dealt."""
         self.jobs: dict[str, int] = {}
@@ -218,7 +241,7 @@ class Tally:
         self.open[job.id] = Open(job)
         if job.is_run:
             self.jobs[job.kind] = self.jobs.get(job.kind, 0) + 1
-            if not job.canary:
+            if not job.canary and not job.repeats:
                 self.dealt[job.place] = self.dealt.get(job.place, 0) + 1
                 self.seeds += job.seeds if job.kind == "simulate" else 0
 
@@ -249,6 +272,10 @@ class Tally:
         self.by.setdefault((world, job.setting, job.mix), Counted()).add(runs)
         size, runs.bytes = runs.bytes, 0
         self.total.add(runs)
+        if runs.repeat:
+            self.repeats[job.id] = Repeat(job, runs)
+        elif job.repeats and not runs.cut:
+            self._replace(job, runs)
         for failure in runs.new:
             if len(self.groups) < GROUPS_MAX:
                 self.groups[failure.signature.key] = Group(
@@ -263,6 +290,16 @@ class Tally:
         if world == HOSTS and runs.valid and size:
             self.passed += 1
             self.passing.append(job.id)
+
+    def _replace(self, job: Job, runs: Counted) -> None:
+        """Lets a repeat count in place of the run that it repeats.  Raises Stray."""
+        repeat = self.repeats.get(job.repeats)
+        if repeat is None or repeat.word:
+            raise Stray(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
+        repeat.by, repeat.word = job.id, runs.word
+        for counted in (self.total, self.by[HOSTS, repeat.job.setting, repeat.job.mix]):
+            counted.unknown -= repeat.first.unknown
+            counted.harness -= repeat.first.harness
 
     def group(self, name: str) -> Group | None:
         return next((group for group in self.groups.values() if group.id == name), None)

@@ -13,7 +13,8 @@ Invalid beats unknown beats valid.
 A setting may say `expect = "violation"`: its runs are there to be found out (a planted bug, a release with a known
 bug).  What they break is no failure of the campaign; that they break nothing is a doubt.
 
-Runs that the campaign itself cut short count against nobody, unless they broke a promise.
+Runs that the campaign itself cut short count against nobody, unless they broke a promise.  A run that is unknown
+because of its hosts counts until its one repeat takes its place.
 """
 
 from __future__ import annotations
@@ -63,6 +64,7 @@ def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:
     broken = sum(counted.invalid for (_, setting, _), counted in tally.by.items() if setting not in expected)
     complained = sum(counted.complained for (_, setting, _), counted in tally.by.items() if setting not in expected)
     failing = complained if plan.fail_on_complaints else 0
+    repeated = sum(bool(repeat.word) for repeat in tally.repeats.values())
     blind = _blind(plan, tally)
     doubts = tuple(_doubts(plan, tally, expected, blind))
     valid: Valid = False if broken or failing else "unknown" if doubts else True
@@ -81,6 +83,7 @@ def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:
             [
                 *([] if failing and not broken else [_sentence(tally, valid, broken, doubts, groups, expected)]),
                 *([_complaints(complained, failing=bool(failing), alone=not broken)] if complained else []),
+                *([f"Repeated because of the hosts: {number(repeated, 'run')}."] if repeated else []),
             ]
         ),
         doubts,

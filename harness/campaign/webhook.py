@@ -47,7 +47,7 @@ def send(campaign: Path, event: str) -> int:
         url = url_of(load_plan(campaign / PLAN))
         data = msgspec.json.encode(body(campaign, event))
     except UsageError as error:
-        print(f"onethrone: {error}", file=sys.stderr)
+        print(error, file=sys.stderr)
         return 1
     for pause_s in (*PAUSES_S, None):
         why, again = _post(url, data)
@@ -56,7 +56,7 @@ def send(campaign: Path, event: str) -> int:
         if pause_s is None or not again:
             break
         time.sleep(pause_s)
-    print(f"onethrone: {why}", file=sys.stderr)
+    print(why, file=sys.stderr)
     return 1
 
 
@@ -67,6 +67,7 @@ def body(campaign: Path, event: str) -> dict[str, Any]:
     failures = [
         {
             "promise": group.failure.signature.promise,
+            "code": group.failure.signature.code,
             "message": group.failure.message,
             "system": group.failure.signature.system,
             "bug": group.failure.signature.bug,

@@ -162,7 +162,7 @@ def _print(verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> i
         for group in verdict.groups:
             planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
             signature, runs = group.failure.signature, number(sum(group.runs.values()), "run")
-            click.echo(f"  {group.id}{planted}  {signature.promise}, {runs}: {group.failure.message}")
+            click.echo(f"  {group.id}{planted}  {signature.name}, {runs}: {group.failure.message}")
         click.echo(result["report"])
     return verdict.exit_code
 

@@ -22,8 +22,8 @@ def compare(before: Path, after: Path, as_json: bool) -> int:
     \b
       onethrone compare results/night/20261220T210000Z results/night/latest
 
-    Exits with 1 if there is a new failure or elections got slower, 2 if the later campaign covered too little to tell,
-    and 0 if nothing got worse.
+    Exits with 1 if elections got slower or there is a new failure that chance does not explain, 2 if the later campaign
+    covered too little to tell, and 0 if nothing got worse.
     """
     from harness.campaign import compare as nights
 

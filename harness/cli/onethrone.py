@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO, cast
 
 import click
 
-from harness import HarnessError, UsageError, unexpected
+from harness import HarnessError, HostError, UnusableHosts, UsageError, unexpected
 from harness.results import exits
 from harness.results.exits import HARNESS_FAILED, VALID, WRONG_INPUT
 from harness.results.folder import left_by
@@ -214,7 +214,9 @@ def _failed(error: BaseException, as_json: bool) -> int:
         if folder and text:
             print(f"onethrone: its files so far are in {folder}", file=sys.stderr, flush=True)
         if as_json and text and (folder or isinstance(error, UsageError | HarnessError | click.ClickException)):
-            print(json.dumps({"error": text} | ({"folder": str(folder)} if folder else {})), flush=True)
+            fields: dict[str, object] = {"error": text} | ({"folder": str(folder)} if folder else {})
+            by_hosts = {exits.HOSTS_FAILED: True} if isinstance(error, HostError | UnusableHosts) else {}
+            print(json.dumps(fields | by_hosts), flush=True)
     if isinstance(error, OutputLost):
         os.dup2(os.open(os.devnull, os.O_WRONLY), error.stream.fileno())  # or Python complains again at its exit
     return code

@@ -15,6 +15,9 @@ HARNESS_FAILED = 255
 JUDGED = (VALID, INVALID, UNKNOWN)
 """The command came to a verdict."""
 
+HOSTS_FAILED = "hosts_failed"
+"""A key of what `--json` prints, true where a host ended the command: it could not be reached or used, or was lost."""
+
 HELP = "Exit codes: 0 valid, 1 invalid, 2 unknown, 254 wrong usage or input, 255 the harness itself failed."
 
 

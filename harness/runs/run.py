@@ -85,6 +85,8 @@ class RunOutcome:
     """What kept the harness from carrying the plan out; empty when nothing did."""
     interrupted: bool = False
     """It was Ctrl-C, or a signal."""
+    hosts_failed: bool = False
+    """The `failure` is a host's."""
 
     @property
     def valid(self) -> Valid:
@@ -108,6 +110,7 @@ class RunOutcome:
             "valid": self.verdict.valid,
             "summary": self.verdict.summary,
             "failure": self.failure,
+            exits.HOSTS_FAILED: self.hosts_failed,
             "run": str(self.folder.path),
             "folder": str(self.folder.path),
             "report": report_in(self.folder.path),
@@ -132,7 +135,7 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
             scheduling.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
     else:
         drawing.check_events(given, events_of(system_of(plan)), plan.nemesis.schedule)
-    failure, interrupted, refusal = "", False, None
+    failure, interrupted, hosts_failed, refusal = "", False, False, None
     with _interruptible() as from_now_on:
         folder = folders.create(results, plan.name)
         try:
@@ -155,6 +158,7 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
                         raise _unusable(folder, error) from None
                     raise
                 failure, interrupted = _in_words(error, folder), isinstance(error, KeyboardInterrupt)
+                hosts_failed = isinstance(error, HostError)
                 LOG.exception("the run ended before its time")
                 refusal = error if isinstance(error, UnreadableLog) else None
                 progress.say(f"the run ended before its time: {'a log is not understood' if refusal else failure}")
@@ -163,7 +167,7 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
             outcome = judge(folder, progress, failure, interrupted=interrupted)
             if refusal:
                 raise refusal
-            return outcome
+            return dataclasses.replace(outcome, hosts_failed=hosts_failed)
 
 
 def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False) -> RunOutcome:

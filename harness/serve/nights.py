@@ -31,7 +31,9 @@ class _FailureGroup(msgspec.Struct):
     """A distinct failure; all of it together is what it is recognised by."""
 
     promise: str = ""
+    code: str = ""
     shape: str = ""
+    """In place of the code, before version 0.3."""
     system: str = ""
     bug: str = ""
 

@@ -20,8 +20,8 @@ from harness.campaign.signature import Signature
 from harness.campaign.tally import Counted
 
 HOSTILE = "<script>document.title='owned'</script><img src=x onerror=alert(1)>\u202e"
-REAL = Signature("unique-leader", "epoch N has two established leaders: HOST", "onethrone")
-PLANTED = Signature("epochs", "HOST's accepted epoch fell from N to N", "onethrone", "forgets-epoch")
+REAL = Signature("unique-leader", "two-leaders", "onethrone")
+PLANTED = Signature("epochs", "epoch-decreased", "onethrone", "forgets-epoch")
 
 
 def lengths(*ms: float) -> Lengths:

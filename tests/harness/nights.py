@@ -7,19 +7,20 @@ from typing import Any
 
 import msgspec
 
+from checker.names import CODES
 from harness.campaign.coverage import Coverage
 from harness.campaign.journal import CampaignJournal, Job
 from harness.campaign.outcome import CountedOutcome, Failure, save
 from harness.campaign.plan import PLAN, CampaignPlan, InSimulator, OnHosts
-from harness.campaign.signature import Signature, shape
+from harness.campaign.signature import Signature
 from harness.campaign.tally import DONE
 
 PLAN_OF_ONE = CampaignPlan(hosts=OnHosts(ensembles=("lab:3",)), simulator=InSimulator(processes=0))
 
 
-def broke(promise: str, message: str, bug: str = "", seed: int = 7) -> Failure:
+def broke(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
     """A failure of a run on n1, n2 and n3."""
-    return Failure(Signature(promise, shape(message, ["n1", "n2", "n3"]), "onethrone", bug), message, seed, 1.5)
+    return Failure(Signature(CODES[code].promise, code, "onethrone", bug), message, seed, 1.5)
 
 
 def night(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = PLAN_OF_ONE) -> Path:

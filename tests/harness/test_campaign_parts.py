@@ -18,6 +18,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from checker.verdict import check
 from harness import UsageError
 from harness.campaign import coverage, figures, follow, host_run, journal, signature, tally, watch
 from harness.campaign import outcome as outcomes
@@ -27,7 +28,7 @@ from harness.campaign.coverage import Coverage, Lengths
 from harness.campaign.journal import CampaignJournal, Job
 from harness.campaign.ledger import Books
 from harness.campaign.outcome import CountedOutcome
-from harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, InSimulator, OnHosts, Retention
+from harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, InSimulator, OnHosts, Retention, Setting
 from harness.campaign.tally import Tally, add_up
 from harness.watch.terminal import printable
 from tests.checker.story import Story, cut
@@ -153,19 +154,16 @@ def test_a_quantile_of_the_histogram_is_near_the_true_one_and_histograms_add_up(
 # ---- signatures ------------------------------------------------------------------------------------------------------
 
 
-def test_failures_that_differ_in_hosts_numbers_and_details_are_the_same() -> None:
-    one = signature.shape("epoch 7 has two established leaders: n1 (op 312) and n14 (op 330)", ["n1", "n14"])
-    assert one == signature.shape("epoch 12 has two established leaders: n3 (op 2) and n1 (op 3)", ["n1", "n3"])
-    without = "{} had no common leader for {} s (until {}; bound 9.0 s; from op {}): {}"
-    none, changed = "none of them leads", "the majority changed"
-    first = without.format("n1, n2, n3", 10.2, changed, 5, f"{none}: n1 is LOOKING; n2, n3 are down")
-    second = without.format("n4, n5", 11.0, "they had one", 81, f"{none}: n4, n5 are LOOKING; n3 is under pause f2")
-    hosts = [f"n{n}" for n in range(1, 6)]
-    assert signature.shape(first, hosts) == signature.shape(second, hosts)
-    third = without.format("n4, n5", 11.0, changed, 81, "2 of them lead: n4, n5 are LEADING")
-    assert signature.shape(first, hosts) != signature.shape(third, hosts)
-    lost = signature.shape("1 committed value is lost on n5: 35 (op 1)", hosts)
-    assert lost == signature.shape("3 committed values are lost on n5, n1: 35, 36, 37 (op 1)", hosts)
+def test_failures_are_the_same_if_their_codes_are_whatever_their_words() -> None:
+    def key(history: str, setting: Setting) -> str:
+        verdict = check(Path(__file__).parents[1] / "histories" / f"{history}.jsonl")
+        assert verdict.violations
+        return outcomes.failure_of(verdict, setting, "", 1).signature.key
+
+    plain = Setting()
+    assert key("bad-two-leaders-in-one-epoch", plain) == "unique-leader|two-leaders|onethrone|"
+    others = [Setting(system="etcd"), Setting(expect="violation")]
+    assert len({key("bad-acknowledged-value-lost", setting) for setting in (plain, *others)}) == 3
 
 
 def test_a_planted_bug_is_never_taken_for_a_failure_of_the_correct_server() -> None:
@@ -330,12 +328,13 @@ def test_a_large_count_reaches_the_terminal_as_it_is() -> None:
 
 
 def test_a_child_that_was_killed_is_said_to_be_and_what_it_logged_last_is_no_reason(tmp_path: Path) -> None:
-    log = tmp_path / "log"
-    log.write_text("onethrone: hosts: n1: gone\n9.25s  storm: faults overlap\n")
-    assert follow.ending(-9, log) == "its process was killed by SIGKILL"
-    assert follow.ending(-40, log) == "its process was killed by signal 40"
-    assert follow.ending(255, log) == "hosts: n1: gone"
-    assert follow.ending(3, tmp_path / "no log") == "its process ended with code 3"
+    (tmp_path / "log").write_text("1.00s  calm\n9.25s  storm: faults overlap\n")
+    assert follow.ending(1, tmp_path) == "9.25s  storm: faults overlap"
+    (tmp_path / "out").write_text('{"error": "hosts: n1: gone\\n  Start it."}')
+    assert follow.ending(-9, tmp_path) == "its process was killed by SIGKILL"
+    assert follow.ending(-40, tmp_path) == "its process was killed by signal 40"
+    assert follow.ending(255, tmp_path) == "hosts: n1: gone"
+    assert follow.ending(3, tmp_path / "nothing") == "its process ended with code 3"
 
 
 @pytest.mark.parametrize("why", ["", "the schedule took longer than 80 s"])

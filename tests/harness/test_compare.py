@@ -11,13 +11,15 @@ import pytest
 
 from harness.campaign.compare import all_in_one, compare, table
 from harness.campaign.coverage import Coverage, Lengths
-from harness.campaign.plan import VIOLATION
+from harness.campaign.outcome import Failure
+from harness.campaign.plan import VIOLATION, Setting
+from harness.campaign.signature import Signature
 from harness.cli.onethrone import main
 from tests.harness.nights import PLAN_OF_ONE, broke, night
 
-FELL = broke("epochs", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")
-SAME = broke("epochs", "n3's accepted epoch fell from 9 (op 8) to 1 (op 99)")
-LOST = broke("durability", "value 7 was lost")
+FELL = broke("epoch-decreased", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")
+SAME = broke("epoch-decreased", "n3's accepted epoch fell from 9 (op 8) to 1 (op 99)")
+LOST = broke("lost-write", "value 7 was lost")
 
 
 def covering(*kinds: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
@@ -30,14 +32,40 @@ def covering(*kinds: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
 
 def test_a_failure_is_new_gone_or_in_both_whatever_its_names_and_numbers(tmp_path: Path) -> None:
     before = night(tmp_path / "a", FELL, LOST, None)
-    found = compare(before, night(tmp_path / "b", SAME, None, None, broke("stored", "a vote was lost")))
+    found = compare(before, night(tmp_path / "b", SAME, None, None, broke("vote-not-stored", "a vote was lost")))
     assert [(failure.change, failure.promise) for failure in found.failures] == [
         ("new", "stored"),
         ("gone", "durability"),
     ]
     assert found.in_both == 1
-    assert found.valid is False
-    assert found.summary == "Worse: 1 new failure"
+    assert found.failures[0].code == "vote-not-stored"
+
+
+def test_one_more_way_to_fail_is_worse_only_if_chance_does_not_explain_it(tmp_path: Path) -> None:
+    before = night(tmp_path / "a", *[FELL] * 10, *[None] * 10)
+    rare = compare(before, night(tmp_path / "b", *[FELL] * 10, LOST, *[None] * 9))
+    assert (rare.valid, rare.summary) == (True, "Nothing got worse, but for 1 new failure that chance can explain")
+    assert "value 7 was lost" in table(rare)
+    frequent = compare(before, night(tmp_path / "c", *[FELL] * 10, *[LOST] * 10))
+    assert (frequent.valid, frequent.summary) == (False, "Worse: 1 new failure")
+
+
+def test_a_planted_bug_does_not_excuse_a_failure_of_the_correct_server(tmp_path: Path) -> None:
+    planted = broke("lost-write", "value 7 was lost", bug="trunc-skipped")
+    assert compare(night(tmp_path / "a", planted, None), night(tmp_path / "b", planted, LOST)).valid is False
+
+
+def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None:
+    other = msgspec.structs.replace(PLAN_OF_ONE, settings=(Setting(system="zookeeper", on=("hosts",)),))
+    found = compare(night(tmp_path / "a", LOST), night(tmp_path / "b", None, plan=other))
+    assert (found.valid, [failure.change for failure in found.failures]) == ("unknown", ["not run"])
+    assert "Gone" not in table(found)
+
+
+def test_a_night_without_codes_is_compared_by_promise(tmp_path: Path) -> None:
+    old = [Failure(Signature("best-history", system="onethrone", shape=shape), "", 1, 1.0) for shape in ("a", "b")]
+    found = compare(night(tmp_path / "a", *old), night(tmp_path / "b", LOST, FELL))
+    assert (found.in_both, [(each.change, each.promise) for each in found.failures]) == (1, [("new", "epochs")])
 
 
 def test_a_failure_that_is_gone_says_how_likely_that_is_by_chance(tmp_path: Path) -> None:

@@ -49,8 +49,8 @@ def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) 
 def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    lost = broke("durability", "value 7 was lost by n1")
-    found = markdown(night(tmp_path / "n", lost, lost, broke("epochs", "n2's epoch fell"), None), capsys)
+    lost = broke("lost-write", "value 7 was lost by n1")
+    found = markdown(night(tmp_path / "n", lost, lost, broke("epoch-decreased", "n2's epoch fell"), None), capsys)
     assert found.startswith("## Invalid: 2 distinct failures; 3 of 4 runs")
     assert "### durability broken: value 7 was lost by n1" in found
     assert "2 runs of onethrone, first with 3 servers, mix all, seed 7, after 1.500 s." in found

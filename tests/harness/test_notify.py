@@ -101,7 +101,9 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_body_says_which_campaign_what_broke_and_where_it_is(tmp_path: Path) -> None:
     with hook(200) as server:
-        folder = night(tmp_path / "n" / "1", broke("epochs", "n1's epoch fell"), None, plan=planned(server.url))
+        folder = night(
+            tmp_path / "n" / "1", broke("epoch-decreased", "n1's epoch fell"), None, plan=planned(server.url)
+        )
         assert send(folder, "first-failure") == 0
         assert send(folder, "end") == 0
     first, end = server.bodies
@@ -124,7 +126,7 @@ def test_what_may_pass_is_tried_three_times_and_what_will_not_once(
         assert send(night(tmp_path / "n", plan=planned(server.url)), "end") == (0 if arrives else 1)
     assert len(server.bodies) == tries
     assert len({body["id"] for body in server.bodies}) == 1, "whoever gets it twice can tell"
-    assert capsys.readouterr().err == ("" if arrives else f"onethrone: its server answered {codes[0]}\n")
+    assert capsys.readouterr().err == ("" if arrives else f"its server answered {codes[0]}\n")
 
 
 def test_a_server_that_is_slow_wrong_or_gone_is_given_up_in_one_sentence(
@@ -148,7 +150,7 @@ def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
     said: list[str] = []
     with silent() as url:
         plan = planned(url)
-        books = Books(night(tmp_path / "n", broke("epochs", "n1's epoch fell"), plan=plan), plan, said.append)
+        books = Books(night(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan), plan, said.append)
         telling = Notifier(books, said.append)
         telling.look()
         assert said == [], "it was begun, and nobody waited"
@@ -166,7 +168,7 @@ def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
 def test_the_first_failure_is_announced_once_also_after_a_restart(tmp_path: Path) -> None:
     with hook(200) as server:
         plan = planned(server.url)
-        folder = night(tmp_path / "n", broke("epochs", "n1's epoch fell"), plan=plan)
+        folder = night(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan)
         for _ in range(2):
             books = Books(folder, plan, print)
             telling = Notifier(books, print)

@@ -199,7 +199,7 @@ NAME_ONE = 'system: name one system, as in system = "onethrone" or [system.oneth
     ],
 )
 def test_every_problem_of_a_file_has_a_line_with_table_and_key_in_our_own_words(
-    tmp_path: Path, text: str, problems: list[Problem]
+    tmp_path: Path, text: str, problems: list[str]
 ) -> None:
     file = write(tmp_path, text)
     with pytest.raises(UsageError) as caught:

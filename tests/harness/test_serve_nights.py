@@ -15,8 +15,8 @@ from tests.harness.nights import broke, night
 from tests.harness.serving import get
 from tests.harness.test_failover import measured, row
 
-FELL = broke("epochs", "n1's accepted epoch fell from 2 to 0")
-LOST = broke("durability", "<script>alert(1)</script> was lost")
+FELL = broke("epoch-decreased", "n1's accepted epoch fell from 2 to 0")
+LOST = broke("lost-write", "<script>alert(1)</script> was lost")
 BISECTED: dict[str, Outcome] = {"1": "broken", "2": "held"}
 
 

@@ -225,7 +225,9 @@ class Night:
     def disagreements(self, folder: Path, terminal: str) -> list[str]:
         """Where the outputs of the campaign do not say the same, or not what they should."""
         found = []
-        valid = not any(way.breaks for way in self.ways)
+        repeated = {run.repeats for run in self.runs if run.word not in ("", "cut")}
+        counted = [run for run in self.runs if run.word and run.id not in repeated]
+        valid = not any(way.breaks for way in self.ways) or all(run.word != "unknown" for run in counted)
         should = (0, True, "valid", None) if valid else (2, "unknown", "unknown", "error")
         said = json.loads((folder / "summary.json").read_bytes())
         cases = list(ET.parse(folder / "junit.xml").getroot().iter("testcase"))
@@ -236,7 +238,6 @@ class Night:
             found.append(f"exit code, summary.json, title, junit.xml are {shown}, and not {should}: {said['summary']}")
         if not terminal.startswith(said["summary"]):
             found.append(f"the terminal says {terminal[:200]!r}, and summary.json {said['summary']!r}")
-        counted = [run for run in self.runs if run.word]
         ours = [run for run in counted if not run.canary]
         for word in ("valid", "invalid", "unknown", "cut"):
             count = sum(run.word == word for run in ours)
@@ -283,7 +284,7 @@ def read_runs(folder: Path) -> list[SeenRun]:
     for entry in journal.read(folder):
         if entry["what"] == "plan" and entry["job"]["kind"] == "hosts":
             job = entry["job"]
-            runs[job["id"]] = SeenRun(job["id"], job["place"], job.get("canary", False))
+            runs[job["id"]] = SeenRun(job["id"], job["place"], job.get("canary", False), repeats=job.get("repeats", ""))
         run = runs.get(entry.get("id", ""))
         if run is None:
             continue

@@ -5,8 +5,9 @@ as.  `after` is what each run should end as that begins while the place is broke
 be, and every later run should be valid.  A place may also be broken before the campaign begins: then the campaign is
 refused with 254, and `refused` is what it should say.
 
-Every night with a broken place in it should be unknown (2), and the night whose places are all well should be valid
-(0).  No run at all should be invalid: nothing here is the servers' fault.
+Every night with a broken place in it should be unknown (2), unless each run that broke was repeated and then valid.
+The night whose places are all well should be valid (0).
+No run at all should be invalid: nothing here is the servers' fault.
 """
 
 from __future__ import annotations
@@ -170,6 +171,8 @@ class SeenRun:
     """Empty until it is counted."""
     harness: bool = False
     why: str = ""
+    repeats: str = ""
+    """The id of the run that it repeats."""
 
 
 @dataclass
