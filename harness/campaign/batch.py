@@ -36,7 +36,7 @@ from harness.campaign import outcome as outcomes
 from harness.campaign.journal import SEEDS, Job, spec_in
 from harness.campaign.outcome import CountedOutcome, Trouble, failure_of
 from harness.campaign.plan import PLAN, CampaignPlan, simulated
-from harness.campaign.plan import load as load_plan
+from harness.campaign.plan import read as read_plan
 from harness.results.extras import optional
 from harness.simulator.branching import RunRecipe
 from harness.simulator.guided import search
@@ -62,7 +62,7 @@ def simulate(campaign: Path, folder: Path) -> None:
     spec = spec_in(folder)
     job = spec.job
     total, done, begun = _so_far(folder / SEEDS)
-    batch = _Batch(load_plan(campaign / PLAN), job, campaign, folder, dict(spec.kept))
+    batch = _Batch(read_plan(campaign / PLAN), job, campaign, folder, dict(spec.kept))
     for failure in total.failures:
         batch.kept[failure.signature.key] = batch.kept.get(failure.signature.key, 0) + bool(failure.folder)
     batch.kept[_UNKNOWN] = sum(bool(trouble.folder) for trouble in total.unknowns)

@@ -16,7 +16,7 @@ from harness.campaign import outcome as outcomes
 from harness.campaign.journal import Job, spec_in
 from harness.campaign.outcome import CountedOutcome, Trouble, failure_of
 from harness.campaign.plan import PLAN, CampaignPlan
-from harness.campaign.plan import load as load_plan
+from harness.campaign.plan import read as read_plan
 from harness.results import verdict_file
 from harness.results.exits import HOSTS_FAILED
 from harness.results.extras import optional
@@ -36,7 +36,7 @@ def judge(campaign: Path, folder: Path, how: str, why: str) -> None:
     `how` it ended: "whole"; "failed", in the harness, for the reason `why`; "late", at a deadline, which `why` names;
     or "cut", by the campaign's own end.
     """
-    plan = load_plan(campaign / PLAN)
+    plan = read_plan(campaign / PLAN)
     job = spec_in(folder).job
     run = run_folder(folder)
     log = str((folder / "log").relative_to(campaign))

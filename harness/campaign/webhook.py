@@ -19,7 +19,7 @@ import msgspec
 
 from harness import UsageError
 from harness.campaign.plan import FIRST_FAILURE, PLAN, CampaignPlan
-from harness.campaign.plan import load as load_plan
+from harness.campaign.plan import read as read_plan
 from harness.campaign.tally import add_up
 from harness.campaign.verdict import decide
 
@@ -44,7 +44,7 @@ def url_of(plan: CampaignPlan) -> str:
 def send(campaign: Path, event: str) -> int:
     """Send it, in up to three tries.  The exit code: 0 if the server took it, else 1, and why on standard error."""
     try:
-        url = url_of(load_plan(campaign / PLAN))
+        url = url_of(read_plan(campaign / PLAN))
         data = msgspec.json.encode(body(campaign, event))
     except UsageError as error:
         print(error, file=sys.stderr)
@@ -62,7 +62,7 @@ def send(campaign: Path, event: str) -> int:
 
 def body(campaign: Path, event: str) -> dict[str, Any]:
     """What is sent.  Raises UsageError."""
-    plan, tally = load_plan(campaign / PLAN), add_up(campaign)
+    plan, tally = read_plan(campaign / PLAN), add_up(campaign)
     verdict = decide(plan, tally)
     failures = [
         {

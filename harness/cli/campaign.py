@@ -82,7 +82,7 @@ def campaign(
 
 
 def _resumed(folder: Path, trusted: bool, own_hosts: bool) -> plans.CampaignPlan:
-    """The plan of a campaign that goes on.  With trust or consent it becomes this user's, as its children need."""
+    """The plan of a campaign that goes on.  Its children only read it, so this is the one check of its origin."""
     from harness.hosts import consent
 
     path = folder / PLAN
@@ -91,11 +91,6 @@ def _resumed(folder: Path, trusted: bool, own_hosts: bool) -> plans.CampaignPlan
         plan = plans.with_consent(plan)
     elif plan.hosts.allowed != plans.read(path).hosts.allowed:  # it had consent, but not this user's
         consent.check_all(plans.hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
-    if trusted or own_hosts:
-        try:
-            trust.write(path, plan.to_toml())
-        except OSError as error:
-            raise UsageError(f"it cannot be written: {error.strerror}", where=str(path)) from None
     return plan
 
 

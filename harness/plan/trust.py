@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 
 from harness import UsageError
 from harness.plan import toml
+from harness.plan.hosts import STATE_DIRECTORY
 from harness.results import files, origin
 from harness.systems import notation
 
@@ -47,7 +48,7 @@ _DATA = {
     "hosts.make": _MADE,
     "hosts.ensembles": rf"{_MADE}|{_HOST}(?:, ?{_HOST})+",
     "hosts.names": _HOST,
-    "hosts.directory": "/var/lib/onethrone",
+    "hosts.directory": re.escape(STATE_DIRECTORY),
     "*_s": r"[\d. smhd]+",
     **dict.fromkeys(("name", "length", "mixes", "mixes.*", "on", "expect", "notify.on", "canary.bug"), _ANY),
     **dict.fromkeys(("hosts.ssh", "hosts.network", "hosts.addresses.*", "hosts.never", "simulator.search"), _ANY),
