@@ -23,6 +23,7 @@ drives it on hosts, `harness.simulator.nemesis` in a simulated world, and both w
     in doubt for the rest of the run.
 7.  What a fault for good holds counts as broken (`View.broken`) from its start to its stop, and is not hit again.
 8.  A fault that would break the limits (`nemesis.limits`) is not sent: nobody knew before whom it would hit.
+9.  While a stop has failed (`undo_failures`), no fault begins.  After the last try that is so for the rest of the run.
 
 A server that two faults hold is given back when the last of them is over; the hosts see to that.
 
@@ -59,7 +60,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from nemesis.faults import Fault, Resolved, resolve
-from nemesis.limits import NO_LIMITS, Limits
+from nemesis.limits import NO_LIMITS, Limits, broken
 from nemesis.schedule import Schedule
 from nemesis.targets import REPORTER, View, pick, rng_of
 from nemesis.wording import listed
@@ -145,6 +146,19 @@ class Retry(NamedTuple):
     after_s: float
 
 
+class UndoFailure(NamedTuple):
+    """A host has not confirmed that a fault is over.  `final`: it will not be asked again."""
+
+    fault: Fault
+    host: str
+    error: str
+    final: bool
+
+    @property
+    def message(self) -> str:
+        return f"{self.fault.id} {self.fault.kind} could not be undone on {self.host}: {self.error}"
+
+
 class StopAfter(NamedTuple):
     """The fault is to last so long: `again` has to be called then, or when the schedule is over."""
 
@@ -172,6 +186,8 @@ class _Begun:
         self.asked = False
         """Its hosts have not answered yet to its stop."""
         self.tries_left = UNDO_TRIES
+        self.untouched: set[str] = set()
+        """The hosts that refused its start, and so have nothing to undo."""
 
 
 class Conductor:
@@ -186,6 +202,10 @@ class Conductor:
         self._armed: dict[str, Arm] = {}
         self._over: set[str] = set()
         """The faults whose stop was due; one that is still armed then must not begin to last."""
+        self._undo_failures: dict[str, list[UndoFailure]] = {}
+        """By fault: the hosts that did not confirm its latest stop."""
+        self._down: set[str] = set()
+        """The servers that counted against `max_down` when a fault began last, with those that it broke."""
 
     def timeline(self) -> list[Due]:
         """All phases, starts and stops, in the order in which they are due."""
@@ -202,6 +222,21 @@ class Conductor:
     def active(self) -> bool:
         """Whether a fault may be in force."""
         return bool(self._begun or self._armed)
+
+    @property
+    def undo_failures(self) -> list[UndoFailure]:
+        """The stops that failed at their latest try."""
+        return [failure for failures in self._undo_failures.values() for failure in failures]
+
+    def awaited(self, view: View) -> set[str]:
+        """The servers that a driver should wait for before the next fault, which might be refused until they are back.
+
+        None while a fault is in force: the wait would make it last longer, and they may be waiting for its end.
+        """
+        if any(not (begun.is_due or begun.stopping) and begun.resolved.effects for begun in self._begun.values()):
+            return set()
+        awaited = {failure.host for failure in self.undo_failures}
+        return awaited if self._limits.max_down is None else awaited.union(self._held(), view.absent)
 
     def due(self, due: Due, view: View) -> ToDo:
         """What to do now that the entry is due.  `view` is what is known of the ensemble at this instant."""
@@ -232,7 +267,7 @@ class Conductor:
             resolved = resolve(
                 arm.fault, msgspec.structs.replace(self._limited(view), reporter=first), self._schedule.seed
             )
-            return todo + self._begin(resolved, (first, began[first].due))
+            return todo + self._begin(resolved, view, (first, began[first].due))
         return todo + self._began(_together(own), began, first)
 
     def again(self, fault_id: str) -> ToDo:
@@ -248,13 +283,32 @@ class Conductor:
     def _limited(self, view: View) -> View:
         return msgspec.structs.replace(view, spared=frozenset(self._limits.never))
 
+    def _held(self) -> set[str]:
+        """The servers that are broken by faults that have begun, and are not confirmed to be over."""
+        return {server for begun in self._begun.values() for server in broken(begun.resolved.effects)}
+
+    def _admit(self, resolved: Resolved, view: View) -> str:
+        """Counts the fault against the limits.  Returns why it may not begin; empty if it may."""
+        if self._undo_failures:
+            return self.undo_failures[0].message
+        if self._limits == NO_LIMITS:
+            return ""
+        held = self._held()
+        electing = bool(held) and (view.leader is None or view.leader in held)
+        self._down = held.union(self._down, view.down) if electing else held.union(view.absent)
+        refused = self._limits.refuse(resolved.acting, resolved.effects, self._down)
+        if not refused:
+            self._down |= broken(resolved.effects)
+        return refused
+
     # ---- one fault -------------------------------------------------------------------------------------------------
 
     def _arm(self, fault: Fault, view: View) -> ToDo:
         assert fault.when is not None
         seed = self._schedule.seed
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
-        by_itself = fault.targets == REPORTER and self._limits == NO_LIMITS  # else it is decided here, when it came
+        # A fault that might be refused is decided here, when its event has come.
+        by_itself = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
         arm = self._armed[fault.id] = Arm(
             fault,
             {
@@ -278,13 +332,10 @@ class Conductor:
         return [invoke, self._note("info", begun, error), *self._undo(begun)]
 
     def _start(self, fault: Fault, view: View) -> ToDo:
-        return self._begin(resolve(fault, view, self._schedule.seed))
+        return self._begin(resolve(fault, view, self._schedule.seed), view)
 
-    def _begin(self, resolved: Resolved, event: tuple[str, int] | None = None) -> ToDo:
-        refused = ""
-        if self._limits != NO_LIMITS:
-            in_force = [other.resolved.effects for other in self._begun.values()]
-            refused = self._limits.refuse(resolved.acting, resolved.effects, in_force)
+    def _begin(self, resolved: Resolved, view: View, event: tuple[str, int] | None = None) -> ToDo:
+        refused = self._admit(resolved, view)
         begun = self._keep(resolved, event)
         invoke = self._note("invoke", begun)
         if refused or not resolved.hosts:
@@ -327,6 +378,7 @@ class Conductor:
             lasts_s = resolved.fault.for_s
             return [*todo, StopAfter(resolved, lasts_s)] if begun.event is not None and lasts_s is not None else todo
         error = _errors(answers)
+        begun.untouched = {host for host, answer in answers.items() if not (answer.ok or answer.unknown)}
         if any(answer.ok or answer.unknown for answer in answers.values()):
             return [self._note("info", begun, error), *self._undo(begun)]
         self._forget(begun)
@@ -353,6 +405,11 @@ class Conductor:
         evidence = {host: answer.verified for host, answer in answers.items() if answer.ok}
         value = resolved.value(STOP) | {"evidence": evidence}
         todo: ToDo = [Note("nemesis", "info" if error else "ok", resolved.fault.kind, value, error or None, resolved)]
+        self._undo_failures.pop(resolved.fault.id, None)
+        if failed := [host for host in answers if host not in evidence and host not in begun.untouched]:
+            self._undo_failures[resolved.fault.id] = [
+                UndoFailure(resolved.fault, host, answers[host].error, not begun.tries_left) for host in failed
+            ]
         if error and begun.tries_left:
             begun.asked = False
             return [*todo, Retry(resolved, UNDO_AGAIN_S)]

@@ -12,17 +12,20 @@ The rules:
 2.  A server is *broken* while a fault takes anything from it: it is down, paused, or cut off, its clock is bent, its
     disk is full, its links are poor.  Of links, the fewest servers count that have a part in all of them, or about so
     many: more, if in doubt.
+3.  A server that does not serve counts as well (`View.absent`): one that has not rejoined after a fault, and one that
+    failed by itself.  During an election that a fault in force has caused, those that served until then do not count.
+4.  Limits from several sources combine to the stricter of each.
 
 Example: two servers may not be broken at once, and n1 is paused already:
 
-    >>> Limits(max_down=1).refuse(("n2",), [{"down": ["n2"]}], [[{"paused": ["n1"]}]])
+    >>> Limits(max_down=1).refuse(("n2",), [{"down": ["n2"]}], down={"n1"})
     'n1 and n2 would be broken at the same time, and at most 1 server may be'
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -38,17 +41,25 @@ class Limits(msgspec.Struct, frozen=True):
     """What faults may hit.  None, and nobody, is no limit."""
 
     max_down: int | None = None
-    """Maximum number of servers that faults break at the same time."""
+    """Maximum number of servers that are broken, or have not rejoined, at the same time."""
     never: tuple[str, ...] = ()
     """Hosts on which nothing is done."""
 
-    def refuse(self, hosts: Collection[str], effects: Effects, in_force: Iterable[Effects]) -> str:
-        """Why a fault may not begin now that needs these hosts and has these effects; empty if it may."""
+    def combined(self, other: Limits) -> Limits:
+        """The limits that keep both: the lower maximum, and every host that either spares."""
+        maxima = [most for most in (self.max_down, other.max_down) if most is not None]
+        return Limits(min(maxima) if maxima else None, tuple(dict.fromkeys([*self.never, *other.never])))
+
+    def refuse(self, hosts: Collection[str], effects: Effects, down: Collection[str] = ()) -> str:
+        """Why a fault that needs these hosts and has these effects may not begin; empty if it may.
+
+        `down` are the servers that count against `max_down` already.
+        """
         if spared := [host for host in hosts if host in self.never]:
             return f"{listed(spared)} may never be hit"
         if self.max_down is None or not (hit := broken(effects)):
             return ""
-        together = sorted(hit.union(*map(broken, in_force)))
+        together = sorted(hit.union(down))
         if len(together) <= self.max_down:
             return ""
         most = f"{self.max_down} server{'' if self.max_down == 1 else 's'}"
@@ -113,7 +124,7 @@ def _refused(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits)
     """Why this part cannot keep to the limits.  Two faults of "the leader" may hit two servers, so each counts."""
     if not part.hosts:
         return "there is nobody else whom it could hit"
-    if why := limits.refuse(part.hosts, part.effects, []):
+    if why := limits.refuse(part.hosts, part.effects):
         return why
     beside = [one for one in others if one.begin_s < part.end_s and part.begin_s < one.end_s]
     count = sum(len(broken(one.effects)) for one in beside)

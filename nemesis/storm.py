@@ -43,7 +43,7 @@ from nemesis.schedule import Schedule, ScheduleError, TooShort
 from nemesis.targets import REPORTER
 
 NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, ASKING = "nft", "tbf", "frames", "faketime", "netem", "mount", "asking"
-FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER = "freeze", "power", "host-clock", "device-mapper"
+FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER, DUP = "freeze", "power", "host-clock", "device-mapper", "dup"
 
 MIN_DURATION_S = 20.0
 FAULTS_A_MINUTE = 18

@@ -37,6 +37,7 @@ class View(msgspec.Struct, frozen=True):
     were established before, the latest first.  `observers` never count for a majority.  `broken` are held by faults
     that last until the end's second act, `spared` may never be hit, `down` do not run.  `by_age` are all servers, first
     the one that was started or stopped the longest ago.  `reporter` reported the event that the fault waited for.
+    `absent` are not known to serve under an established leader; only limits use them (`nemesis.limits`).
     """
 
     servers: tuple[str, ...]
@@ -49,6 +50,7 @@ class View(msgspec.Struct, frozen=True):
     spared: frozenset[str] = frozenset()
     by_age: tuple[str, ...] = ()
     reporter: str | None = None
+    absent: frozenset[str] = frozenset()
 
     @property
     def voters(self) -> tuple[str, ...]:

@@ -58,6 +58,7 @@ from harness.simulator.run import drawn, run_value
 from harness.simulator.simulated_run import SimulatorSettings
 from harness.systems import mixed, registry
 from nemesis.faults import KINDS, usual
+from nemesis.limits import Limits
 from nemesis.schedule import ScheduleError
 from node import bugs
 
@@ -308,6 +309,17 @@ def with_consent(plan: CampaignPlan) -> CampaignPlan:
     specs = [spec_of(plan, ensemble) for ensemble in plan.hosts.ensembles]
     allowed = tuple(name for spec in specs if not spec.made for name in spec.names)
     return msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, allowed=allowed))
+
+
+def limited(plan: CampaignPlan, max_down: int | None, never: tuple[str, ...]) -> CampaignPlan:
+    """The plan with these limits on top of its own, for its runs on hosts.  Raises UsageError."""
+    both = Limits(plan.hosts.max_down, plan.hosts.never).combined(Limits(max_down, never))
+    hosts = msgspec.structs.replace(plan.hosts, max_down=both.max_down, never=both.never)
+    if hosts == plan.hosts:
+        return plan
+    plan = msgspec.structs.replace(plan, hosts=hosts)
+    toml.refuse("", _problems(plan))
+    return plan
 
 
 def capacity(plan: CampaignPlan, ensemble: str) -> int:

@@ -20,6 +20,7 @@ ensembles = ["lab:5"]         # side by side: "lab:N" makes N hosts here, "n1,n2
 ssh_config = ""               # the OpenSSH config for your own hosts
 allowed = []                  # your own hosts that faults may hit: all that "ensembles" names, or nothing runs there
 never = []                    # of these, hosts on which no fault does anything
+# max_down = 1                # no fault begins that would leave more servers down; by default, no limit
 network = ""                  # where they reach each other, as in "10.99.0.0/24"; "": found by trying
 addresses = {{}}                # or one for each host, as in {{ n1 = "10.99.0.1" }}
 ssh = "paramiko"              # "openssh": connect with the system's `ssh`, which obeys every line of its config

@@ -18,7 +18,7 @@ import msgspec
 from checker.names import LIVENESS, SAFETY, current
 from harness import UsageError
 from harness.cli import systems
-from harness.cli.options import OWN_HOSTS, RESULTS, TRUST, RunPath
+from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
 from harness.cli.run import given_trust, schedule_file, source_plan
 from harness.hosts import consent
 from harness.plan import checks, trust
@@ -61,6 +61,8 @@ RUNS, RUNS_MAX = 3, 1000
 @click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use existing hosts.")
 @OWN_HOSTS
 @TRUST
+@MAX_DOWN
+@NEVER
 @click.option("--resume", is_flag=True, help="Continue the bisection in FOLDER. Default: the latest one.")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print bisect.json instead of a table.")
@@ -75,6 +77,8 @@ def bisect(
     hosts: str | None,
     own_hosts: bool,
     trusted: bool,
+    max_down: int | None,
+    never: tuple[str, ...],
     resume: bool,
     results: Path,
     as_json: bool,
@@ -111,6 +115,9 @@ def bisect(
         found.asked = runs or found.asked
         plan = load(place / PLAN, trust.Trust(trusted), also=_brought(found), resumed=place)
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
+        if max_down or never:  # they also hold when it is resumed again
+            plan = _limited(plan, max_down, never)
+            _save_plan(plan, found, place, sealed=not trusted)
         made = folders.RunFolder(place, place.parent.parent)
     else:
         if run is None or versions is None:
@@ -118,6 +125,7 @@ def bisect(
         plan, found = _asked(folders.meant(run), versions, install, promise, system, hosts, trusted)
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
         found.asked = runs or RUNS
+        plan = _limited(plan, max_down, never)
         made = _begun(plan, found, results)
     trials = Trials(made.path, plan, found, say)
     say(f"this bisection is kept in {made.path}")
@@ -185,6 +193,23 @@ def _asked(
     )
 
 
+def _limited(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
+    """The plan with the limits of the options.  Raises UsageError if its schedule exceeds them."""
+    from harness.runs.scheduling import given_schedule
+
+    plan = checks.check(plan.limited(max_down, never), "")
+    given_schedule(plan)
+    return plan
+
+
+def _save_plan(plan: Plan, found: Bisection, folder: Path, *, sealed: bool = True) -> None:
+    """Raises OSError."""
+    from harness.runs.bisect.trials import PLAN, SCHEDULE
+
+    nemesis = msgspec.structs.replace(plan.nemesis, schedule=SCHEDULE)
+    trust.write(folder / PLAN, plan.replace(nemesis=nemesis).to_toml(), _brought(found), sealed=sealed)
+
+
 def _versions(words: str, system: System, install: str | None) -> list[str]:
     """The versions to search, oldest first.  Raises UsageError."""
     from harness.runs.bisect.versions import as_listed, chosen
@@ -212,13 +237,12 @@ def _brought(found: Bisection) -> list[trust.Brought]:
 
 def _begun(plan: Plan, found: Bisection, results: Path) -> folders.RunFolder:
     """A folder with the plan and the schedule."""
-    from harness.runs.bisect.trials import PLAN, SCHEDULE
+    from harness.runs.bisect.trials import SCHEDULE
 
     made = folders.create(results.resolve(), NAME)
     try:
         (made.path / SCHEDULE).write_bytes(Path(plan.nemesis.schedule).read_bytes())
-        nemesis = msgspec.structs.replace(plan.nemesis, schedule=SCHEDULE)
-        trust.write(made.path / PLAN, plan.replace(nemesis=nemesis).to_toml(), _brought(found))
+        _save_plan(plan, found, made.path)
     except OSError as error:
         made.discard()
         raise UsageError(f"{made.path}: no bisection can be kept there: {error.strerror}") from None

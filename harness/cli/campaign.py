@@ -23,7 +23,7 @@ from harness.campaign.template import TEMPLATE
 from harness.campaign.verdict import CampaignVerdict, decide
 from harness.campaign.webhook import url_of
 from harness.cli.durations import Duration
-from harness.cli.options import OWN_HOSTS, RESULTS, TRUST
+from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST
 from harness.plan import trust
 
 DEFAULT = Path("campaign.toml")
@@ -35,6 +35,8 @@ DEFAULT = Path("campaign.toml")
 @click.option("--resume", is_flag=True, help="Continue the campaign in FOLDER. Default: the latest one.")
 @OWN_HOSTS
 @TRUST
+@MAX_DOWN
+@NEVER
 @click.option("--init", is_flag=True, help="Write a commented plan to PLAN.toml (default: campaign.toml), and exit.")
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
@@ -45,6 +47,8 @@ def campaign(
     resume: bool,
     own_hosts: bool,
     trusted: bool,
+    max_down: int | None,
+    never: tuple[str, ...],
     init: bool,
     results: Path,
     as_json: bool,
@@ -59,17 +63,19 @@ def campaign(
     """
     if init and resume:
         raise UsageError("--init writes a plan, and --resume goes on with a campaign; give one of them")
+    if init and (max_down or never):
+        raise UsageError("--init takes no limits", remedy="Set max_down and never under [hosts] in the plan it writes.")
     if init:
         return _init(path or DEFAULT, as_json)
     if resume:
         folder = _folder(path, results)
-        plan = _resumed(folder, trusted, own_hosts)
+        plan = _resumed(folder, trusted, own_hosts, max_down, never)
         url_of(plan)
         tally = add_up(folder)
         left_s = plan.length_s - tally.active_s if length is None else length
         del tally
     else:
-        plan = _planned(path, length, trusted)
+        plan = plans.limited(_planned(path, length, trusted), max_down, never)
         if own_hosts:
             plan = plans.with_consent(plan)
         url_of(plan)
@@ -81,16 +87,23 @@ def campaign(
     return _carry_out(folder, plan, max(0.0, left_s), resume, as_json, quiet)
 
 
-def _resumed(folder: Path, trusted: bool, own_hosts: bool) -> plans.CampaignPlan:
+def _resumed(
+    folder: Path, trusted: bool, own_hosts: bool, max_down: int | None, never: tuple[str, ...]
+) -> plans.CampaignPlan:
     """The plan of a campaign that goes on.  Its children only read it, so this is the one check of its origin."""
     from harness.hosts import consent
 
     path = folder / PLAN
-    plan = plans.load(path, trust.Trust(trusted), resumed=folder)
+    plan = plans.limited(plans.load(path, trust.Trust(trusted), resumed=folder), max_down, never)
     if own_hosts:
         plan = plans.with_consent(plan)
     elif plan.hosts.allowed != plans.read(path).hosts.allowed:  # it had consent, but not this user's
         consent.check_all(plans.hosts_of(plan, ensemble) for ensemble in plan.hosts.ensembles)
+    if max_down or never:  # they also hold when it is resumed again
+        try:
+            trust.write(path, plan.to_toml(), sealed=not trusted)
+        except OSError as error:
+            raise UsageError(f"it cannot be written: {error.strerror}", where=str(path)) from None
     return plan
 
 

@@ -13,7 +13,7 @@ import msgspec
 
 from harness import UsageError
 from harness.cli import systems
-from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
+from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
 from harness.hosts import consent
 from harness.hosts.provision import registry as provisioners
 from harness.hosts.ssh import SshTransport
@@ -64,6 +64,8 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
 @SSH
 @OWN_HOSTS
 @TRUST
+@MAX_DOWN
+@NEVER
 @click.option(
     "--baseline",
     metavar="FILE",
@@ -86,6 +88,8 @@ def failover(
     ssh: SshTransport | None,
     own_hosts: bool,
     trusted: bool,
+    max_down: int | None,
+    never: tuple[str, ...],
     baseline: Path | None,
     resume: bool,
     results: Path,
@@ -120,6 +124,7 @@ def failover(
         on = on_hosts(HostsPlan(), provisioners.parse(hosts, ssh_config))
         on = msgspec.structs.replace(on, ssh=ssh or on.ssh)
         plan = _asked(system, faults.split(","), rounds or ROUNDS, Plan(hosts=on))
+    plan = plan._replace(targets=tuple(Target(name, made.limited(max_down, never)) for name, made in plan.targets))
     check(plan, before)
     plan = plan._replace(
         targets=tuple(

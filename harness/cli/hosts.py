@@ -160,7 +160,8 @@ def show(schemes: Sequence[str], as_json: bool, key: str) -> None:
     for one in found:
         count = len(one.hosts.names)
         used = f"in use by {', '.join(one.users)}" if one.users else "not in use"
-        click.echo(f"{one.directory}  {counted(count, 'host')}  {used}")
+        deleted = "" if one.directory.exists() else "  (its folder was deleted)"
+        click.echo(f"{one.directory}  {counted(count, 'host')}  {used}{deleted}")
     if not found:
         click.echo("no hosts are up")
 

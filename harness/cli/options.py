@@ -55,6 +55,22 @@ TRUST = click.option(
 )
 
 
+MAX_DOWN = click.option(
+    "--max-down",
+    metavar="N",
+    type=click.IntRange(1, 99),
+    help="Begin no fault that would leave more than N servers down. A server is down until it has rejoined. If the "
+    "plan has a limit too, the lower one holds. Default: no limit.",
+)
+
+NEVER = click.option(
+    "--never",
+    metavar="HOST",
+    multiple=True,
+    help="Keep faults off this host, as well as those that the plan names. May be given several times.",
+)
+
+
 class Seconds(click.FloatRange):
     """A finite number of seconds: `nan` is within any range that `click.FloatRange` knows."""
 

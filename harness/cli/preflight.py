@@ -9,7 +9,7 @@ import click
 import msgspec
 
 from harness.cli import systems
-from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
+from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
 from harness.cli.run import given_trust, source_plan
 from harness.hosts import consent
 from harness.hosts.ssh import SshTransport
@@ -30,6 +30,8 @@ NAME = "preflight"
 @SSH
 @OWN_HOSTS
 @TRUST
+@MAX_DOWN
+@NEVER
 @click.option(
     "--system",
     metavar="NAME",
@@ -58,6 +60,8 @@ def preflight(
     ssh: SshTransport | None,
     own_hosts: bool,
     trusted: bool,
+    max_down: int | None,
+    never: tuple[str, ...],
     system: str | None,
     changes: tuple[str, ...],
     cold_start: bool | None,
@@ -82,7 +86,7 @@ def preflight(
     reached = msgspec.structs.replace(
         plan.hosts, ssh_config=str(ssh_config or plan.hosts.ssh_config), ssh=ssh or plan.hosts.ssh
     )
-    plan = plan.replace(hosts=reached)
+    plan = plan.replace(hosts=reached).limited(max_down, never)
     plan = with_settings(systems.given(plan, system) if system else plan, changes)
     checks.check(plan, plan_path or "")
     plan = checks.check(plan.replace(name=system_of(plan).profile().name), plan_path or "")
@@ -101,4 +105,6 @@ def preflight(
         click.echo(json.dumps(msgspec.to_builtins(found) | {"folder": str(made.path)}))
     else:
         click.echo(f"{flights.table(found)}\n\n{outcome.folder.report}")
-    return exits.of(found.valid, failed=bool(outcome.failure))
+    if outcome.repair:
+        click.echo(outcome.repair, err=as_json)
+    return exits.of(found.valid, failed=bool(outcome.failure or outcome.repair))

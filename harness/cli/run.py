@@ -14,7 +14,7 @@ from checker.counted import counted
 from harness import UsageError
 from harness.cli import systems
 from harness.cli.durations import Duration
-from harness.cli.options import OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST, RunPath
+from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST, RunPath
 from harness.hosts import consent
 from harness.hosts.provision import registry as provisioners
 from harness.hosts.provision.base import HostSpec
@@ -31,7 +31,10 @@ from nemesis.schedule import SEED_MAX
 
 @click.command()
 @click.option(
-    "--plan", "plan_path", type=click.Path(path_type=Path), help="Carry out this plan. The options below override it."
+    "--plan",
+    "plan_path",
+    type=click.Path(path_type=Path),
+    help="Carry out this plan. The options below override it; limits combine.",
 )
 @click.option("--hosts", metavar="lab:N|containers:N|A,B,C", help="Make N throw-away hosts, or use existing hosts.")
 @SSH_CONFIG
@@ -39,13 +42,8 @@ from nemesis.schedule import SEED_MAX
 @OWN_HOSTS
 @TRUST
 @click.option("--allow-host-clock", is_flag=True, help="Allow the fault host-clock, which sets the hosts' own clocks.")
-@click.option(
-    "--max-down",
-    metavar="N",
-    type=click.IntRange(1, 99),
-    help="Never let faults break more than N servers at the same time. Default: no limit.",
-)
-@click.option("--never", metavar="HOST", multiple=True, help="Keep faults off this host. May be given several times.")
+@MAX_DOWN
+@NEVER
 @click.option(
     "--time-limit",
     metavar="60s",
@@ -153,11 +151,9 @@ def run(
         "schedule": None if schedule is None else str(schedule_file(schedule).resolve()),
         "kinds": None if kinds is None else tuple(kind.strip() for kind in kinds.split(",")),
         "lease_s": lease,
-        "max_down": max_down,
-        "never": never or None,
     }
     given = {key: value for key, value in nemesis.items() if value is not None}
-    plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, **given))
+    plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, **given)).limited(max_down, never)
     if (
         kinds is None and plan.nemesis.schedule
     ):  # a plan's own kinds are for drawing: in 0.1, too, its schedule was whole
@@ -178,10 +174,9 @@ def run(
     for line in said:
         progress.say(line)
     outcome = carry_out(plan, results, progress, keep=keep)
-    if as_json:
-        click.echo(json.dumps(outcome.to_json()))
-    else:
-        click.echo(outcome.summary)
+    click.echo(json.dumps(outcome.to_json()) if as_json else outcome.summary)
+    if as_json and outcome.repair:
+        click.echo(f"onethrone: {outcome.repair}", err=True)
     return outcome.exit_code
 
 

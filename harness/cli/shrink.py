@@ -23,7 +23,7 @@ from checker.counted import counted
 from checker.names import current
 from harness import UsageError
 from harness.cli.durations import Duration
-from harness.cli.options import OWN_HOSTS, RESULTS, TRUST, RunPath
+from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
 from harness.cli.run import schedule_file
 from harness.hosts import consent
 from harness.plan import schema as plans
@@ -72,6 +72,8 @@ NAME = "shrunk"
 )
 @OWN_HOSTS
 @TRUST
+@MAX_DOWN
+@NEVER
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
@@ -88,6 +90,8 @@ def shrink_command(
     explain: bool,
     own_hosts: bool,
     trusted: bool,
+    max_down: int | None,
+    never: tuple[str, ...],
     results: Path,
     as_json: bool,
     quiet: bool,
@@ -114,7 +118,7 @@ def shrink_command(
 
     if failures > tries:
         raise UsageError(f"--failures {failures} needs --tries {failures} or more")
-    plan, planted = _plan_on_hosts(run, trusted), "" if bug == "none" else bug
+    plan, planted = _limited(_plan_on_hosts(run, trusted), run, max_down, never), "" if bug == "none" else bug
     if plan is not None and bug is not None:
         raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
     if plan is not None:
@@ -219,6 +223,23 @@ def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
         return None
     plan = checks.check(load(file, Trust(trusted), of_run=True), file)
     return None if registry.simulated(plans.system_name(plan)) else plan
+
+
+def _limited(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
+    """The plan with the limits of the options.  Raises UsageError if the run's schedule exceeds them."""
+    from harness.plan import checks
+    from harness.runs.scheduling import given_schedule
+
+    if not (max_down or never):
+        return plan
+    if plan is None:
+        raise UsageError(
+            "--max-down and --never are for hosts, and this run is shrunk in the simulator", remedy="Leave them out."
+        )
+    plan = checks.check(plan.limited(max_down, never), "")
+    nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(schedule_file(run)), kinds=())
+    given_schedule(plan.replace(nemesis=nemesis))
+    return plan
 
 
 def _on_hosts(

@@ -40,13 +40,14 @@ _IN_CONTAINER = "Root lacks a capability on the host; in a container: --cap-add 
 _REMEDIES = {
     "nft": "Install nftables on the host (Debian: apt-get install nftables), and see that root may use it.",
     "netem": "The host's kernel needs the module sch_netem (Debian: linux-image-amd64; modprobe sch_netem).",
+    "dup": "The host's kernel needs the module nft_dup_ipv4 (modprobe nft_dup_ipv4).",
     "tbf": "The host's kernel needs the module sch_tbf (modprobe sch_tbf), and the host iproute2.",
     "frames": f"{_IN_CONTAINER}NET_RAW.",
     "mount": f"{_IN_CONTAINER}SYS_ADMIN.",
     "device-mapper": "The host needs e2fsprogs, and its kernel the modules dm_delay, dm_flakey and loop.",
     "faketime": "Install libfaketime on the host (Debian: apt-get install faketime).",
 }
-_OF_NETWORK = ("nft", "netem", "tbf")
+_OF_NETWORK = ("nft", "dup", "netem", "tbf")
 _PACKAGES = {"ip": "iproute2", "tc": "iproute2", "timeout": "coreutils", "sha256sum": "coreutils"}
 
 
@@ -175,7 +176,8 @@ def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, found
         if not reason:
             found("fine", f"{ability} works")
         elif kinds:
-            cause = "tbf" if ability == "frames" and report.abilities["tbf"] else ability
+            basis = {"frames": "tbf", "dup": "nft"}.get(ability, ability)
+            cause = basis if report.abilities[basis] else ability
             remedy = _REMEDIES[cause]
             if "not permitted" in reason and cause in _OF_NETWORK:
                 remedy = f"{_IN_CONTAINER}NET_ADMIN."

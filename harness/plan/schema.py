@@ -38,6 +38,7 @@ from harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table
 from harness.plan.hosts import names_of
 from harness.systems import mixed, registry
 from harness.systems.base import Ensemble, Place, System
+from nemesis.limits import Limits
 from nemesis.schedule import SEED_MAX
 
 DAY_S = 86_400.0
@@ -84,7 +85,7 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
     """The chance that a fault of one server waits for an event of the system, such as "elected", instead of a time."""
     max_down: Annotated[int, Meta(ge=1, le=99)] | None = None
-    """Maximum number of servers that faults break at the same time.  None: whatever the schedule wants."""
+    """Maximum number of servers that are broken, or have not rejoined.  None: whatever the schedule wants."""
     never: tuple[str, ...] = ()
     """Hosts on which no fault does anything."""
     settle_s: UpToADay | None = None
@@ -128,6 +129,11 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def replace(self, **changes: Any) -> Plan:
         return msgspec.structs.replace(self, **changes)
+
+    def limited(self, max_down: int | None, never: tuple[str, ...]) -> Plan:
+        """The plan with these limits on top of its own: it can only become stricter."""
+        both = Limits(self.nemesis.max_down, self.nemesis.never).combined(Limits(max_down, never))
+        return self.replace(nemesis=msgspec.structs.replace(self.nemesis, max_down=both.max_down, never=both.never))
 
     def to_toml(self) -> str:
         return toml.to_toml(self)

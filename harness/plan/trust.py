@@ -172,11 +172,14 @@ def admit_all(paths: Iterable[Path], trust: Trust, resumed: Path) -> None:
         raise Untrusted(path, list(dict.fromkeys([*brought, *_links_out(resumed)])))
 
 
-def write(path: Path, text: str, also: Iterable[Brought] = ()) -> None:
-    """Write a plan into a folder of ours, with a seal if it needs one.  Raises OSError."""
+def write(path: Path, text: str, also: Iterable[Brought] = (), *, sealed: bool = True) -> None:
+    """Write a plan into a folder of ours, with a seal if it needs one.  Raises OSError.
+
+    A plan that was admitted only by --trust must not be `sealed`: that would trust it from then on.
+    """
     document = toml.with_files(tomllib.loads(text), path.parent)
     seals = dict.fromkeys([_seal(path, document, []), _seal(path, document, list(also))])  # not every reader has `also`
-    files.put(path, (text + "".join(f"\n{_SEAL}{seal}\n" for seal in seals if seal)).encode())
+    files.put(path, (text + "".join(f"\n{_SEAL}{seal}\n" for seal in seals if seal and sealed)).encode())
 
 
 def brought_by(document: dict[str, Any]) -> list[Brought]:

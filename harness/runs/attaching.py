@@ -9,7 +9,6 @@ from __future__ import annotations
 import ipaddress
 import logging
 import time
-from collections.abc import Mapping
 from typing import Any
 
 from checker.vocabulary import RunOp
@@ -24,7 +23,6 @@ from harness.systems import registry
 from harness.systems.attached import AttachedSystem
 from harness.systems.base import Command, Ensemble, Place
 from harness.systems.running import Attachable
-from nemesis.faults import Order
 from nemesis.wording import listed
 
 LOG = logging.getLogger("onethrone.fleet")
@@ -81,30 +79,35 @@ class AttachedFleet(Fleet):
         super().__init__(plan, hosts, system, directory, run, observer)
         self._attached = system
         self._bent = set(hosts.remotes)  # nobody knows the time zone of their logs
+        self._found_ns = time.monotonic_ns()
+        """Before any injector starts, and so before every time that a line of a log can get."""
 
     def start_servers(self, deadline_s: float) -> None:
-        """Follow the servers' logs, and attach to them.  Raises HostError."""
-        super().start_servers(deadline_s)
+        """Follow the servers' logs, and attach to them.  Raises HostError.
+
+        New lines wait on the host until the servers' first states are in the history.  Otherwise `started` would erase
+        what such a line said, and readers do not repeat themselves.
+        """
+        self._everywhere(self._put_files)
+        self._order_all({name: {"do": "start", "server": self._server(name)} for name in self._injectors}, deadline_s)
         asking = {name: command for name in self._injectors if (command := self._attached.beside(name)) is not None}
         self._order_all({name: {"do": "start", "server": _ours(ASKER, asking[name])} for name in asking}, deadline_s)
         self._order_all(
             {name: {"do": "attach", "server": self._attached.attach(name)} for name in self._injectors}, deadline_s
         )
         for name, sid in self._sids.items():
-            self._observer.report(name, "started", {"sid": sid}, controller_ns=time.monotonic_ns())
+            self._observer.report(name, "started", {"sid": sid}, controller_ns=self._found_ns)
             said = self._attached.now(name, self._follows[name])
             if said is not None:
-                self._observer.report(name, "state", said.value(sid, self._sid_of), controller_ns=time.monotonic_ns())
+                self._observer.report(name, "state", said.value(sid, self._sid_of), controller_ns=self._found_ns + 1)
+        self._tail_events()
+        self._witness.start()
 
     def _server(self, name: str) -> dict[str, Any]:
         return _ours(FOLLOWER, self._attached.command(name))
 
     def _last_lines(self, host: str) -> list[str]:
         return [*self._attached.backlog(host), *super()._last_lines(host)]
-
-    def _order_all(self, orders: Mapping[str, Order], deadline_s: float) -> None:
-        for answer in self._injectors.send_all(orders, deadline_s).values():
-            answer.expect()
 
     def stop_servers(self, deadline_s: float) -> None:
         """See that every server runs as before, and stop following their logs."""

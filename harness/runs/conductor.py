@@ -3,6 +3,11 @@
 The conductor's calls and the ops that follow from them are made under one lock, so that the history's order is the
 order of the conductor's decisions.  Orders are sent by the threads of a pool that is as large at the end of the night
 as at its beginning; a host that does not answer occupies one of them until the deadline.
+
+A fault that is due waits for servers to rejoin (`Conductor.awaited`), and the rest of the schedule comes later by as
+much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of the schedule.  A
+server that misses its deadline is not waited for again, and faults that would exceed the limit with it are refused.
+The schedule ends at once when a fault cannot be undone.
 """
 
 from __future__ import annotations
@@ -14,6 +19,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
+import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
 from harness import unexpected
@@ -23,18 +29,35 @@ from harness.runs import signals
 from harness.runs.observer import Observer
 from harness.watch.progress import Progress
 from harness.watch.scene import PHASES
-from nemesis.conductor import ARM, START, STOP, Arm, Conductor, Dispatch, Due, HostAnswer, Note, Retry, StopAfter, ToDo
+from nemesis.conductor import (
+    ARM,
+    START,
+    STOP,
+    Arm,
+    Conductor,
+    Dispatch,
+    Due,
+    HostAnswer,
+    Note,
+    Retry,
+    StopAfter,
+    ToDo,
+    UndoFailure,
+)
 from nemesis.faults import Fault, Order, Resolved, When
-from nemesis.limits import NO_LIMITS, Limits
+from nemesis.limits import NO_LIMITS, Limits, broken
 from nemesis.schedule import Schedule
 from nemesis.storm import ISOLATE
 from nemesis.targets import View
+from nemesis.wording import listed
 
 LOG = logging.getLogger("onethrone.nemesis")
 
 STEPS_AT_ONCE = 6
 STEP_DEADLINE_S = 20.0
 """For a step on all of its hosts; a graceful stop that takes longer becomes a kill on the host before that."""
+REJOIN_POLL_S = 0.05
+"""Seconds between two checks of whether servers have rejoined."""
 
 SendAll = Callable[[Mapping[str, Order], float], Mapping[str, Answer]]
 """Sends each host its order, all at once, and returns what each answered within the deadline (s) for its speed."""
@@ -57,14 +80,29 @@ class ConductorOnHosts:
         arm: SendArmed | None = None,
         settle_s: float | None = None,
         limits: Limits = NO_LIMITS,
+        detect_s: float = 0.0,
+        rejoin_s: float = 60.0,
     ) -> None:
-        """`arm` is needed for a schedule with faults that wait for an event; for `settle_s` see `NemesisPlan`."""
+        """`arm` is needed for a schedule with faults that wait for an event; for `settle_s` see `NemesisPlan`.
+
+        `detect_s` is how long the system takes to notice a lost peer.  For that long after a fault, a server that was
+        hit counts as down whatever it reported last: it may be about to find that it was dropped.
+        """
         self._conductor = Conductor(schedule, limits)
         self._schedule = schedule
         self._send_all = send_all
         self._arm = arm
         self._waiting = sum(fault.when is not None for fault in schedule.faults)
         self._over = threading.Event()
+        self._disarm = threading.Event()
+        """Set while hosts must not begin faults by themselves."""
+        self._detect_s = detect_s
+        self._rejoin_s = rejoin_s
+        self._wait_left_s = rejoin_s + schedule.duration_s
+        self._in_doubt_until: dict[str, float] = {}
+        """By server that a fault has released: from when its reports count again, by `time.monotonic`."""
+        self._overdue: set[str] = set()
+        """The servers that did not rejoin in time."""
         self._addresses = addresses
         self._settle_s = settle_s
         self._record = record
@@ -73,6 +111,8 @@ class ConductorOnHosts:
         self._lock = threading.Lock()
         self.errors: list[str] = []
         """What the harness itself failed at; a fault that a host refused is in the history, not here."""
+        self.not_undone: list[UndoFailure] = []
+        """The faults that hosts did not confirm to be over, after every try."""
 
     def run(self) -> None:
         """Walk through the timeline, then take back what is left."""
@@ -84,14 +124,42 @@ class ConductorOnHosts:
                     if self._settle_s is not None and due.step != STOP:
                         started += self._settled(self._settle_s)
                     wait_s = started + due.at_s - time.monotonic()
-                    if any(self._record.failed.wait(slice_s) for slice_s in signals.slices(wait_s)):
+                    if not self._ends_within(wait_s) and due.step == START:
+                        started += self._await_leader(due) + self._await_servers()
+                    if self._ends_within(0.0):
                         break
-                    started += self._await_leader(due)
                     self._due(pool, due)
             finally:
                 self._over.set()
                 with self._noted("the end"):
                     self._begin(pool, self._decided(self._conductor.take_back))
+
+    def _ends_within(self, wait_s: float) -> bool:
+        """Waits this long, unless the schedule has to end early; returns whether it has to."""
+        return any(self._record.failed.wait(slice_s) or self.not_undone for slice_s in signals.slices(wait_s))
+
+    def _await_servers(self) -> float:
+        """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
+        if not (awaited := self._awaited()):
+            return 0.0
+        self._progress.say(f"the next fault waits for {listed(sorted(awaited))} to rejoin")
+        began, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_left_s)
+        while (awaited := self._awaited()) and not self._ends_within(REJOIN_POLL_S):
+            if time.monotonic() - began > deadline_s:
+                self._overdue |= awaited
+                late = listed(sorted(awaited))
+                self._progress.say(
+                    f"{late} did not rejoin within {deadline_s:.0f} s; faults over the limit are skipped"
+                )
+        waited_s = time.monotonic() - began
+        self._wait_left_s = max(0.0, self._wait_left_s - waited_s)
+        return waited_s
+
+    def _awaited(self) -> set[str]:
+        with self._lock:
+            view = self._view()
+            self._overdue &= view.absent.union(self._conductor.awaited(view))
+            return self._conductor.awaited(view) - self._overdue
 
     def _settled(self, deadline_s: float) -> float:
         """Waits until every server follows one leader; returns how long that took, in seconds."""
@@ -119,7 +187,10 @@ class ConductorOnHosts:
             self._begin(pool, self._decided(lambda: self._conductor.due(due, self._view())))
 
     def _view(self) -> View:
-        return self._observer.view(self._conductor.broken)
+        now = time.monotonic()
+        in_doubt = {server for server, until in self._in_doubt_until.items() if now < until}
+        view = self._observer.view(self._conductor.broken)
+        return msgspec.structs.replace(view, absent=frozenset(self._observer.absent() | in_doubt))
 
     def _begin(self, pool: ThreadPoolExecutor, steps: list[Step]) -> None:
         for step in steps:
@@ -131,11 +202,26 @@ class ConductorOnHosts:
             todo = decide()
             self._observer.faults_in_force = self._conductor.active
             notes = [what for what in todo if isinstance(what, Note)]
+            given_up = self._track_stops(notes)
             for note in notes:
                 self._record.note(note.process, note.type, note.f, note.value, error=note.error, at=note.at)
         for words in filter(None, map(_words, notes)):
             self._progress.say(words)
+        for failure in given_up:
+            self._progress.say(f"{failure.message}; no more faults are injected")
         return [what for what in todo if not isinstance(what, Note)]
+
+    def _track_stops(self, notes: list[Note]) -> list[UndoFailure]:
+        """Takes note of the stops that were answered.  Returns those that have just failed for the last time."""
+        for note in notes:
+            if note.resolved is not None and note.type != "invoke" and note.value["step"] == STOP:
+                released = broken(note.resolved.effects)
+                self._in_doubt_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
+        failures = self._conductor.undo_failures
+        (self._disarm.set if failures or self._over.is_set() else self._disarm.clear)()
+        given_up = [failure for failure in failures if failure.final and failure not in self.not_undone]
+        self.not_undone += given_up
+        return given_up
 
     def _carry_out(self, step: Step) -> None:
         """In a thread: the step, and the ones that follow from the answers to it."""
@@ -171,7 +257,7 @@ class ConductorOnHosts:
             return HostAnswer(answer.ok, answer.verified, answer.error, answer.unknown, began, done, due)
 
         arm_hosts, when = self._arm, fault.when
-        answers = self._asked(fault, orders, lambda: arm_hosts(orders, when, self._over))
+        answers = self._asked(fault, orders, lambda: arm_hosts(orders, when, self._disarm))
         heard = {host: found(answer) for host, answer in answers.items()}
         return lambda: self._conductor.reported(fault.id, heard, self._view())
 

@@ -27,7 +27,7 @@ from nemesis.faults import KINDS, Fault
 from nemesis.schedule import Schedule
 from nemesis.wording import listed
 
-USUAL = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME)
+USUAL = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.DUP)
 """Abilities that most hosts have.  What these hosts have shows when a run tries, also for kinds that are asked for."""
 RUN = "RUN"
 """Stands for the name of the run's folder."""
@@ -59,6 +59,9 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     lines = [*brought, *_on_hosts(plan, system, ensemble, directory), "", *_in_time(schedule)]
     if left_out or over_limits:
         lines.append(f"Left out: {left_out or over_limits}.")
+    if plan.nemesis.max_down is not None:
+        most = counted(plan.nemesis.max_down, "server")
+        lines.append(f"At most {most} may be down at a time (--max-down): faults wait until servers have rejoined.")
     if given is None:
         lines += ["", "Hosts that cannot do one of these faults get another schedule. To run exactly this one, save it"]
         lines.append("with --dry-run --json, and give the file to --schedule.")

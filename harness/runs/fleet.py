@@ -29,8 +29,8 @@ from typing import Any
 from checker.conversion import typed
 from checker.history.op import NO_OP, Op, decode, encode
 from checker.vocabulary import RunOp, ValueProblem
-from harness import HarnessError, HostError, unexpected
-from harness.hosts import boots, data_folder
+from harness import ConnectionLost, DeadlinePassed, HarnessError, HostError, unexpected
+from harness.hosts import boots, data_folder, leftovers
 from harness.hosts.cluster import Cluster
 from harness.hosts.host_clock import TimeUnknown
 from harness.hosts.injector_client import ARCHIVE, STOOD_STILL, Answer, Line
@@ -113,6 +113,10 @@ class Fleet:
         """Hosts whose clock, or whose server's, was wrong: since then its lines are dated by when they appeared."""
         self.errors: list[str] = []
         """What makes the run incomplete: hosts that were lost, faults that a host could not keep up."""
+        self.still_broken: list[str] = []
+        """After the block: what could not be undone, in sentences that name the host."""
+        self.unhealed: set[str] = set()
+        """After the block: the hosts that did not confirm that they have undone everything, nor say what is left."""
         self._injectors = Injectors(
             hosts.remotes,
             f"{directory}/injector",
@@ -140,33 +144,43 @@ class Fleet:
 
     def _remove(self) -> None:
         self._witness.stop()
-        for problem in self._whole.close():
-            self._observer.say(problem)
+        self.still_broken += self._whole.close()
+        kept = set()
         for host, answer in self._injectors.shutdown().items():
             if not answer.ok:
                 LOG.warning("%s: the injector did not end in order: %s", host, answer.error)
-                self._heal(host)
+                if not self._heal(host):
+                    kept.add(host)  # its folder tells `onethrone heal` what to undo
+        for problem in self.still_broken:
+            self._observer.say(problem)
         if self._hosts.keep:
             return
-        for host, problem in self._everywhere(lambda name: self._folders[name].remove(), raises=False).items():
+        failed = self._everywhere(lambda name: None if name in kept else self._folders[name].remove(), raises=False)
+        for host, problem in failed.items():
             self._observer.say(f"{host}: {self._directory} is left behind ({problem}); `onethrone heal` removes it")
 
-    def _heal(self, host: str) -> None:
-        """Undo, by a command of its own, what an injector left that does not answer: its guardian may be dead, too."""
+    def _heal(self, host: str) -> bool:
+        """Undo, by a command of its own, what an injector left that does not answer: its guardian may be dead, too.
+
+        False: the run's folder has to stay there, because something is still broken or the host did not answer.
+        """
+        folder = SharedFolder(
+            self._hosts.remotes[host], self._hosts.privilege[host], self._directory, deadline_s=leftovers.DEADLINE_S
+        )
         try:
-            found = json.loads(self._folders[host].run(_HEAL))
+            found = json.loads(folder.run(_HEAL)) or {}
         except (*UNREACHABLE, ValueError) as error:
             LOG.warning("%s: healing it failed: %s", host, error)
             self._observer.say(
                 f"{host}: its injector is lost, and it cannot be healed now. Its server runs on for two leases, or, if "
-                f"injector and guardian were both killed, until somebody ends it"
+                f"injector and guardian were both killed, until `onethrone heal` ends it"
             )
-            return
-        ended, left = (", ".join(map(str, (found or {}).get(what, ()))) for what in ("ended", "left"))
-        if ended:
+            self.unhealed.add(host)
+            return not isinstance(error, ConnectionLost | DeadlinePassed)  # else `heal` may get further later
+        if ended := ", ".join(map(str, found.get("ended", ()))):
             self._observer.say(f"{host}: ended the server that its injector left (process {ended})")
-        if left:
-            self._observer.say(f"{host}: the server stays: process {left} cannot be killed")
+        self.still_broken += [f"{host}: {problem}" for problem in found.get("stuck", ())]
+        return not found.get("stuck")
 
     def _everywhere(self, do: Callable[[str], object], *, raises: bool = True) -> dict[str, str]:
         """The same on all hosts at once; what failed where, unless it `raises` (the first failure)."""
@@ -191,18 +205,22 @@ class Fleet:
         assert isinstance(self._life, WithData)
         directory, data = self._directory, self._life.data
         orders = {name: Order(do="mount", path=f"{directory}/{data(name)}", mapped=mapped) for name in self._injectors}
-        for answer in self._injectors.send_all(orders, deadline_s).values():
-            answer.expect()
+        self._order_all(orders, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
         """Put the servers' files on the hosts and start them, all at once.  Raises HostError."""
         self._everywhere(self._put_files)
+        self._tail_events()
+        self._order_all({name: {"do": "start", "server": self._server(name)} for name in self._injectors}, deadline_s)
+        self._witness.start()
+
+    def _tail_events(self) -> None:
         for name, injector in self._injectors.items():
             injector.tail(EVENTS, f"{self._directory}/{self._follows[name].path}")
-        orders: dict[str, Order] = {name: {"do": "start", "server": self._server(name)} for name in self._injectors}
+
+    def _order_all(self, orders: Mapping[str, Order], deadline_s: float) -> None:
         for answer in self._injectors.send_all(orders, deadline_s).values():
             answer.expect()
-        self._witness.start()
 
     def _put_files(self, name: str) -> None:
         for path, content in self._life.files(name).items():

@@ -186,6 +186,18 @@ class Observer:
         with self._lock:
             return [server for server in servers if server not in self._states]
 
+    def absent(self) -> set[str]:
+        """The servers that are not known to serve: to follow the established leader of each of their groups."""
+        with self._lock:
+            absent = {server for server in self._servers if server not in self._up or server in self._lost}
+            heard = {server: states for server, states in self._states.items() if server not in absent}
+            groups: Mapping[str | None, Iterable[str]] = self._groups or {None: self._servers}
+            for group, members in groups.items():
+                states = {member: heard.get(member, {}).get(group, {}) for member in members}
+                leader = max(filter(_leads, states.values()), key=lambda state: state.get("epoch") or 0, default=None)
+                absent |= {member for member, state in states.items() if not (leader and _serves(state, leader))}
+            return absent
+
     def running(self, servers: Iterable[str]) -> bool:
         """Whether all of these have said that they started, and run."""
         return self._up.issuperset(servers)

@@ -21,6 +21,7 @@ The rules:
     when the servers are stopped: then the history says so (`hindered`, in its op `end`), and no promise about time is
     judged.
 5.  A server of whose log nothing is understood is not accused either.  The run is refused before its first fault.
+6.  A fault that cannot be undone ends the run.  The last line of the outcome says what is still broken.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ import dataclasses
 import errno
 import logging
 import os
+import shlex
 import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -48,6 +50,7 @@ from harness import HarnessError, HostError, UsageError, unexpected
 from harness.hosts import reach
 from harness.hosts.cluster import Cluster, cluster
 from harness.plan.file import save
+from harness.plan.hosts import STATE_DIRECTORY, host_spec
 from harness.plan.schema import Plan, ensemble_of, host_names, system_of
 from harness.report import report_run
 from harness.results import exits, verdict_file
@@ -67,6 +70,7 @@ from harness.watch import screen
 from harness.watch.progress import LogFile, Progress
 from harness.workloads.registers import Workload
 from nemesis import storm
+from nemesis.conductor import UndoFailure
 from nemesis.faults import KINDS
 from nemesis.schedule import Schedule
 
@@ -87,6 +91,8 @@ class RunOutcome:
     """It was Ctrl-C, or a signal."""
     hosts_failed: bool = False
     """The `failure` is a host's."""
+    repair: str = ""
+    """One line that says what is still broken on the hosts, and what to do; empty when they are as they were found."""
 
     @property
     def valid(self) -> Valid:
@@ -94,7 +100,7 @@ class RunOutcome:
 
     @property
     def exit_code(self) -> int:
-        return exits.of(self.valid, failed=bool(self.failure))
+        return exits.of(self.valid, failed=bool(self.failure or self.repair))
 
     @property
     def summary(self) -> str:
@@ -103,7 +109,7 @@ class RunOutcome:
             lines.insert(0, f"I{self.failure[1:]}.")
         elif self.failure:
             lines.insert(0, f"The harness failed: {self.failure}")
-        return "\n".join(lines)
+        return "\n".join(filter(None, [*lines, self.repair]))
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -111,6 +117,7 @@ class RunOutcome:
             "summary": self.verdict.summary,
             "failure": self.failure,
             exits.HOSTS_FAILED: self.hosts_failed,
+            "repair": self.repair,
             "run": str(self.folder.path),
             "folder": str(self.folder.path),
             "report": report_in(self.folder.path),
@@ -127,6 +134,7 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
     error here: the outcome says so in `failure`, beside the verdict on what there is.  UnreadableLog is raised
     even then, and the folder stays, with the logs.
     """
+    progress.hold_clock()
     given, left_out = scheduling.given_schedule(plan)
     if left_out:
         progress.say(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
@@ -143,13 +151,14 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
         except OSError as error:
             folder.discard()
             raise _unusable(folder, error) from None
+        run = _HostsRun(plan, folder, progress, keep)
         with log, folders.named_in_errors(folder.path):
             try:
                 from_now_on()
                 own = msgspec.structs.replace(plan.nemesis, schedule=plan.nemesis.schedule and folder.schedule.name)
                 save(plan.replace(nemesis=own), folder.plan)  # the folder has a copy of a schedule that was given
                 with screen.view(folder.history, folder.schedule, progress):
-                    _HostsRun(plan, folder, progress, keep).carry_out(given)
+                    run.carry_out(given)
             except (Exception, KeyboardInterrupt) as error:
                 if not _begun(folder):
                     if not isinstance(error, HarnessError):
@@ -164,10 +173,13 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
                 progress.say(f"the run ended before its time: {'a log is not understood' if refusal else failure}")
             finally:
                 folder.end()
+            repair = run.repair()
+            if repair:
+                LOG.error("%s", repair)
             outcome = judge(folder, progress, failure, interrupted=interrupted)
             if refusal:
                 raise refusal
-            return dataclasses.replace(outcome, hosts_failed=hosts_failed)
+            return dataclasses.replace(outcome, hosts_failed=hosts_failed, repair=repair)
 
 
 def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False) -> RunOutcome:
@@ -220,6 +232,8 @@ class _HostsRun:
         self.names = host_names(plan)
         self.hindered: dict[str, str] = {}
         """By host, what kept its server from electing anybody."""
+        self.not_undone: list[UndoFailure] = []
+        self.still_broken: list[str] = []
 
     def carry_out(self, given: Schedule | None) -> None:
         with cluster(self.plan, self.progress, keep=self.keep) as found:
@@ -238,11 +252,27 @@ class _HostsRun:
                 run = msgspec.convert(begun.value, RunOp)
                 epoch = system.profile().epoch_word
                 observer = Observer(record, self.names, ensemble.observers, self.progress, epoch)
-                self.progress.restart_clock()
-                with self.fleet(_used(hosts, schedule), system, directory, run, observer) as fleet:
-                    self.run_schedule(fleet, schedule, system, hosts, record, observer)
+                self.progress.start_clock()
+                fleet = self.fleet(_used(hosts, schedule), system, directory, run, observer)
+                try:
+                    with fleet:
+                        self.run_schedule(fleet, schedule, system, hosts, record, observer)
+                finally:
+                    unconfirmed = [failure.message for failure in self.not_undone if failure.host in fleet.unhealed]
+                    self.still_broken = [*fleet.still_broken, *unconfirmed]
             finally:
                 record.close()
+
+    def repair(self) -> str:
+        """See `RunOutcome.repair`.  Hosts that were made for the run are gone, with whatever was broken on them."""
+        spec, directory = host_spec(self.plan.hosts), self.plan.hosts.directory
+        if not self.still_broken or (spec.made and not self.keep):
+            return ""
+        heal = ["onethrone", "heal", "--hosts", ",".join(spec.names)]
+        heal += ["-F", str(spec.ssh_config)] if spec.ssh_config else []
+        heal += ["--directory", directory] if directory != STATE_DIRECTORY else []
+        problems = " ".join("; ".join(self.still_broken).split())
+        return f"STILL BROKEN: {problems}. Repair that by hand, then run `{shlex.join(heal)}`."
 
     def system(self, hosts: Cluster, directory: str) -> tuple[System, Ensemble]:
         """The system under test on these hosts, and who takes part."""
@@ -294,9 +324,17 @@ class _HostsRun:
                 fleet.arm,
                 settle_s=settle_s,
                 limits=scheduling.limits_of(self.plan),
+                detect_s=system.profile().detect_s,
+                rejoin_s=self.plan.time.start_s,
             )
+            self.not_undone = conductor.not_undone
             conductor.run()
-            errors = [*conductor.errors, *fleet.errors, *(workload.errors if workload else ())]
+            errors = [
+                *(failure.message for failure in self.not_undone),
+                *conductor.errors,
+                *fleet.errors,
+                *(workload.errors if workload else ()),
+            ]
             reason = "; ".join(map(_first_line, errors))
             if record.failure:
                 raise HarnessError(record.failure)

@@ -62,7 +62,7 @@ def given_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     schedule = msgspec.structs.replace(schedule, faults=faults)
     if together := apart(_kinds_of(schedule)):
         raise UsageError("\n".join(together), where=plan.nemesis.schedule, remedy="Leave one out with --kinds.")
-    if refused := _within_limits(plan, schedule)[1]:
+    if refused := over_limits(plan, schedule):
         raise UsageError(
             "\n".join(f"{plan.nemesis.schedule}: {fault}: {why}" for fault, why in refused.items()),
             remedy="Leave these faults out, or change the limits (--max-down, --never).",
@@ -152,6 +152,11 @@ def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None =
             remedy="Allow more, or give a --schedule of faults that do.",
         )
     return Chosen(schedule, ", ".join(f"{fault.id} {fault.kind}" for fault in drawn.faults if fault.id in refused))
+
+
+def over_limits(plan: Plan, schedule: Schedule) -> dict[str, str]:
+    """By fault id, why a fault of the schedule cannot keep to the plan's limits."""
+    return _within_limits(plan, schedule)[1]
 
 
 def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, str]]:

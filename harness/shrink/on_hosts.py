@@ -23,12 +23,13 @@ import msgspec
 
 from checker.counted import counted
 from checker.history import NO_JSON
-from harness import UsageError
+from harness import HarnessError, UsageError
 from harness.plan.file import save
 from harness.plan.schema import Plan
 from harness.results import files
 from harness.runs.bisect.bisection import Outcome, outcome_of
 from harness.runs.run import carry_out
+from harness.runs.scheduling import over_limits
 from harness.shrink.run import NotReproduced
 from harness.shrink.search import BudgetSpent, Case, Search, Seeds
 from harness.simulator.knobs import Knobs
@@ -100,6 +101,8 @@ class HostTrials:
 
     def __call__(self, case: Case) -> Seeds:
         """See `harness.shrink.search.Fails`.  Hosts have no seeds, so 0 stands for a failure."""
+        if over_limits(self._plan, case.schedule):
+            return ()  # a simpler fault may hit more servers
         schedule = case.schedule.to_json()
         known = [one for one in self.tried if (one.schedule, one.promise) == (schedule, self._promise)]
         while (missing := self._failures - sum(one.outcome == "broken" for one in known)) > 0:
@@ -117,6 +120,8 @@ class HostTrials:
         files.put(trying, schedule.to_json().encode())
         plan = _with_schedule(self._plan, str(trying.resolve()))
         outcome = carry_out(plan, self._folder / RUNS, Progress(quiet=True))
+        if outcome.repair:
+            raise HarnessError(outcome.repair)
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
         found = Tried(

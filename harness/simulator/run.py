@@ -41,7 +41,7 @@ START_S, READ_S = 30.0, 30.0
 """Bounds of what comes before and after the schedule, in simulated seconds."""
 
 ABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.NETEM, storm.MOUNT, storm.ASKING,
-             storm.FREEZE, storm.POWER, storm.HOST_CLOCK, storm.DEVICE_MAPPER)  # fmt: skip
+             storm.FREEZE, storm.POWER, storm.HOST_CLOCK, storm.DEVICE_MAPPER, storm.DUP)  # fmt: skip
 """A simulated host can do everything."""
 
 Watch = Callable[[World, str, str, Any], None]

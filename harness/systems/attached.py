@@ -38,7 +38,7 @@ LOG_MAX = 256 << 20
 JUDGED = ("unique-leader", "votes", "convergence", "stepping-down")
 """Promises that show in what servers log by default."""
 
-_OF_NETWORK = ("nft", "tbf", "netem", "frames")
+_OF_NETWORK = ("nft", "dup", "tbf", "netem", "frames")
 _SENSELESS = {
     "clock": "the server was not started with a clock that can be bent",
     "power-cut": "nobody knows how its host starts the server when it boots",
@@ -123,13 +123,11 @@ class AttachedSystem:
         return Command(words, directory, f"{directory}/{LOG}")
 
     def beside(self, host: str) -> Command | None:
-        """A program of ours that asks the server what it is, where its log does not say so."""
+        """A program of ours that asks the server what it is, or whether it is ready."""
         return None if self._beside is None else self._beside.command(host)
 
     def now(self, host: str, reader: Follow) -> Said | None:
         """What the server is now, from its answer or the end of its log; None: nobody knows, or it will be asked."""
-        if self._beside is not None:
-            return None
         if host in self._said:
             return self._said[host]
         said = None

@@ -67,7 +67,7 @@ class Attachable(Protocol):
 
 @runtime_checkable
 class Questioned(Protocol):
-    """A system whose servers are asked what they are, where their log does not say it."""
+    """A system whose servers are asked what they are, or whether they are ready, where their log does not say it."""
 
     def beside(self) -> Life | None:
         """The program of ours that asks a server, and runs beside it; None: the log says it."""

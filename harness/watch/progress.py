@@ -1,6 +1,7 @@
 """What a person sees while a run goes on: one line for each thing that happened, on standard error.
 
-Each line begins with the run time in seconds.  A line is also what `controller.log` keeps, with more beside it.
+Each line begins with the time in seconds, which never goes back.  A line is also what `controller.log` keeps, with
+more beside it.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ class Progress:
 
     def __init__(self, *, quiet: bool = False) -> None:
         self._quiet = quiet
-        self._start = time.monotonic()
+        self._start: float | None = time.monotonic()
+        self._timed = False
         self._lock = threading.Lock()
         self._diverted: Callable[[str], object] | None = None
 
@@ -38,16 +40,23 @@ class Progress:
         with self._lock:
             self._diverted = to
 
-    def restart_clock(self) -> None:
-        """Count from now: the run begins."""
-        self._start = time.monotonic()
+    def hold_clock(self) -> None:
+        """Print no times until `start_clock`, unless some were printed already: they must not go back."""
+        if not self._timed:
+            self._start = None
+
+    def start_clock(self) -> None:
+        """Count from now if the clock is held, so that times are those of the history that begins."""
+        self._start = self._start or time.monotonic()
 
     def say(self, text: str) -> None:
         LOG.info("%s", text)
         if self._quiet:
             return
-        line = f"{time.monotonic() - self._start:7.2f}s  {printable(text)}"
         with self._lock:
+            self._timed = self._start is not None
+            stamp = "" if self._start is None else f"{time.monotonic() - self._start:.2f}s"
+            line = f"{stamp:>8}  {printable(text)}"
             if self._diverted is not None:
                 self._diverted(line)
             else:

@@ -147,9 +147,13 @@ def _leave_the_channel(folder: str) -> None:
 
 def _serve_alone(folder: str, path: str, lease_s: float, say: Callable[[object], None]) -> None:
     from nemesis.injector.guardian import Guard
-    from nemesis.injector.leftovers import abandon
+    from nemesis.injector.leftovers import abandon, still_broken
     from nemesis.injector.resident import Resident
 
+    stuck = still_broken(os.path.dirname(os.path.dirname(folder)))
+    if stuck:
+        say({"error": "an earlier run left this host broken: %s; repair that first" % "; ".join(stuck)})
+        return
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)
     guard = Guard(folder, lease_s)

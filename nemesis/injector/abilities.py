@@ -51,6 +51,13 @@ add rule inet {0} input ip saddr 192.0.2.3 numgen random mod 1000 < 500 drop
 add rule inet {0} input ip saddr 192.0.2.4 limit rate over 1000 bytes/second burst 1000 bytes drop
 """.format(TABLE)
 
+DUP_RULES = """
+add table ip {0}
+add chain ip {0} output {{ type filter hook output priority -10; policy accept; }}
+add rule ip {0} output ip daddr 192.0.2.1 dup to 192.0.2.1
+delete table ip {0}
+""".format(TABLE)
+
 DEVICE = "onethrone_probe"
 ON_DEVICE = (
     "ip link add {0} type veth && trap 'ip link del {0}' EXIT"
@@ -67,6 +74,7 @@ def probe() -> Generator[float, None, Dict[str, str]]:
     found: Dict[str, str] = {}
     for ability, tried in (
         ("nft", nft),
+        ("dup", lambda: found["nft"] or dup()),
         ("netem", lambda: queueing("netem", "delay 1ms")),
         ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
         ("frames", lambda: found["tbf"] or frames()),
@@ -103,6 +111,12 @@ def nft() -> str:
     finally:
         _run(["nft", "delete", "table", "inet", TABLE])
     return "its table could not be deleted again" if TABLE in _run(["nft", "list", "tables"]).stdout else ""
+
+
+def dup() -> str:
+    """Whether nftables can send a packet twice.  The script is one transaction, which leaves nothing."""
+    done = _run(["nft", "-f", "-"], given=DUP_RULES)
+    return _reason(done) if done.returncode != 0 else ""
 
 
 def queueing(kind: str, parameters: str) -> str:

@@ -16,6 +16,7 @@ The rules:
 3.  Every command has a deadline, and is killed after it.
 4.  Where a text `log` is given, a line there says that the process is gone.  It comes a moment later, after the last
     lines of the server itself, and before the server is started again.
+5.  A server that could not be started again stays in the guardian's state, so `heal` tries again, and reports it.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from typing import Any, Callable, Dict, Generator, List, Tuple
+from typing import Any, Callable, Dict, Generator, List, Optional, Tuple
 
 from nemesis.injector import linux
 from nemesis.injector.errors import Refused
@@ -69,6 +70,8 @@ class AttachedServer(ServerProcess):
         self._later = later
         self._tell_guardian = tell_guardian
         self._last_lines_until = 0.0
+        self._starting = False
+        """It was asked to start, and has not been seen since."""
 
     def watch(self) -> Op:
         """Find it, and notice from now on when it goes and comes.  Raises Refused if it does not run."""
@@ -82,6 +85,7 @@ class AttachedServer(ServerProcess):
         """Raises Refused if it does not come up."""
         if self.who is None and self.down:
             return {"pid": None, "held_down_by": sorted(self.down)}
+        self._starting = True
         while time.monotonic() < self._last_lines_until:
             yield 0.02
         if (yield from self._find()):
@@ -108,7 +112,7 @@ class AttachedServer(ServerProcess):
         who, hold = self.who, self.definition["hold"]
         if not self.definition["start"]:
             raise Refused("%s is not killed, as nobody said how it is started again" % self.definition["what"])
-        self._asked = how
+        self._asked, self._starting = how, False
         if who is not None:
             if how == "stop":
                 yield from self._stop(who)
@@ -149,13 +153,16 @@ class AttachedServer(ServerProcess):
         self.paused.clear()
         return (yield from self.resume())
 
-    def leave(self) -> None:
-        give_back(self.to_guardian())
+    def leave(self) -> bool:
+        return not give_back(self.to_guardian())
 
     def to_guardian(self) -> Dict[str, Any]:
         """What `give_back` takes."""
         who = None if self.who is None else list(self.who)
-        return {"who": who, "paused": bool(self.paused), "start": self.definition["start"] if self.down else None}
+        state = {"who": who, "paused": bool(self.paused), "start": None}
+        if self.down or self._starting:
+            state.update({key: self.definition[key] for key in ("start", "find", "program", "what")})
+        return state
 
     def reap(self) -> None:
         """Notice that the process has ended."""
@@ -189,10 +196,13 @@ class AttachedServer(ServerProcess):
             self.reap()
             if self.who is not None or time.monotonic() < asked_at + FIND_S:
                 continue
+            starting = self._starting
             with contextlib.suppress(OSError):  # a full disk, say: the next look may find it
                 yield from self._find()
             asked_at = time.monotonic()
-            if self.who is not None and self.down:  # whoever runs it does not know that it is to be down
+            if (
+                self.who is not None and self.down and not starting
+            ):  # whoever runs it does not know that it is to be down
                 self._asked = "kill"
                 self._signal(self.who, signal.SIGKILL)
             elif self.who is not None and self.paused:  # nor that it is to stand still
@@ -204,11 +214,11 @@ class AttachedServer(ServerProcess):
         """Whether there is a process of the server."""
         self.reap()
         if self.who is None:
-            _, said = yield from _output(self.definition["find"], PACE.stretched(COMMAND_S), with_errors=False)
-            who = linux.identity(int(said)) if said.isdecimal() and int(said) > 1 else None
-            if self.who is None and who is not None and linux.program(who.pid) == self.definition["program"]:
+            who = yield from _process(self.definition)
+            if self.who is None and who is not None:
                 self.who = who
                 self.starts += 1
+        self._starting = self._starting and self.who is None
         return self.who is not None
 
     def _go_on(self, work: Work) -> None:
@@ -233,18 +243,47 @@ def check_attached(definition: object) -> Dict[str, Any]:
     return checked
 
 
-def give_back(state: Dict[str, Any]) -> None:
-    """At once, when nobody is left who would do it in turn: let the server run, and start it if a fault ended it."""
+def give_back(state: Dict[str, Any]) -> str:
+    """At once, when nobody is left who would do it in turn: let the server run, and start it if a fault ended it.
+
+    Returns why the server does not run; empty if it does.
+    """
     if state["who"] is not None:
         linux.signal_family(linux.Identity(*state["who"]), signal.SIGCONT)
-    if state["start"]:
-        try:
-            subprocess.run(
-                state["start"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                timeout=PACE.stretched(UP_S), check=False,
-            )  # fmt: skip
-        except (OSError, subprocess.TimeoutExpired):
-            return
+    if "find" not in state:
+        return ""
+    work = _restart(state)
+    try:
+        while True:
+            time.sleep(next(work))
+    except StopIteration as stop:
+        return str(stop.value)
+    except OSError as error:
+        return "%s may be down: %s" % (state["what"], error)
+
+
+def _restart(state: Dict[str, Any]) -> Generator[float, None, str]:
+    until = time.monotonic() + DEFAULT_STOP_S
+    while state["who"] is not None and linux.alive(linux.Identity(*state["who"])) and time.monotonic() < until:
+        yield LOOK_S  # a fault has just signalled it
+    if (yield from _process(state)):
+        return ""
+    if not state["start"]:
+        return "%s is down, and no command to start it is known" % state["what"]
+    until = time.monotonic() + PACE.stretched(UP_S)
+    code, said = yield from _output(state["start"], PACE.stretched(UP_S))
+    while not (yield from _process(state)):
+        if code or time.monotonic() > until:
+            return "%s is down, and does not start (%s)" % (state["what"], " ".join(said.split()) or "no process came")
+        yield LOOK_S
+    return ""
+
+
+def _process(definition: Dict[str, Any]) -> Generator[float, None, Optional[linux.Identity]]:
+    """The server's process, if it has one."""
+    _, said = yield from _output(definition["find"], PACE.stretched(COMMAND_S), with_errors=False)
+    who = linux.identity(int(said)) if said.isdecimal() and int(said) > 1 else None
+    return who if who is not None and linux.program(who.pid) == definition["program"] else None
 
 
 def _output(

@@ -60,6 +60,7 @@ class NetDeed(Deed):
             if not all(isinstance(ms, (int, float)) and 10 <= ms <= 60_000 for ms in periods):
                 raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
         yield from ()
+        queues.check_routes([address for address in links if address in request.get("routed", ())])
         verified = set_net(self.host, fault_id, net.NetFault(self._queued(fault_id, links)))
         if fault_id in self.host.queues.faults:
             verified["queues"] = len(self.host.queues.faults[fault_id])
@@ -111,7 +112,7 @@ class NetDeed(Deed):
         return verified
 
     def faults(self) -> Set[str]:
-        return set(self.host.rules.faults)
+        return {*self.host.rules.faults, *self.host.queues.faults}
 
     def heal(self) -> Op:
         yield from ()

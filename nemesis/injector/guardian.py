@@ -7,13 +7,16 @@ supervises now.
 
 One line is one whole state:
 
-    {"table": true, "queues": ["eth0"], "servers": [[pid, started]], "attached": [{"who", "paused", "start"}],
+    {"table": true, "queues": ["eth0"], "servers": [[pid, started]], "attached": [{"who", "start", "find", ...}],
      "clocks": [...], "host_clock": {"boot", "lead"}, "mounts": [...], "disk": [path, name, file],
      "files": [...]}
 
 The last state is in the folder, too, with the processes of the injector itself: when both were killed, the controller
 has `heal_folder` undo it by a command of its own.  A process is known by its number and the time of its start, so
 nobody else's is ever touched.
+
+What cannot be undone stays in that file, under "stuck".  `heal_folder` tries it again, and until it succeeds no other
+injector starts on this host (`nemesis.injector.leftovers.still_broken`).
 """
 
 from __future__ import annotations
@@ -64,9 +67,7 @@ class Guard:
             return  # it takes half a millisecond, which a fault that waited for an event has not
         self._kept = None
         try:
-            with open(self._path + ".new", "w", encoding="ascii") as file:
-                json.dump({"injector": self._injector, **state}, file)
-            os.replace(self._path + ".new", self._path)
+            _write(self._path, {"injector": self._injector, **state})
             self._kept = state
         except OSError as error:  # the guardian is told by another way; a full disk is no reason to do nothing
             _say("the state is not in the folder: %s" % error)
@@ -96,14 +97,15 @@ def _watch(reading: int, path: str, lease_s: float) -> None:
                 last = json.loads(line)
             except ValueError:
                 continue  # cut short by the resident's death: the state before it holds
-    if not last.get("farewell") and heal(last, lease_s):
-        _forget(path)
+    if not last.get("farewell"):
+        _keep_stuck(path, last, heal(last, lease_s))
 
 
-def heal_folder(folder: str) -> Optional[Dict[str, List[int]]]:
+def heal_folder(folder: str) -> Optional[Dict[str, List[Any]]]:
     """Undo what an injector of this folder left, whose processes were killed or do not answer; they are ended first.
 
-    Returns the servers that were ended and those that could not be, by their numbers; None where nothing was left.
+    Returns the process numbers of the servers that were `ended`, and in sentences what is still broken (`stuck`).
+    None: nothing was left.
     """
     path = os.path.join(folder, STATE)
     try:
@@ -115,13 +117,26 @@ def heal_folder(folder: str) -> Optional[Dict[str, List[int]]]:
         if who is not None:
             linux.kill_one(linux.Identity(*who))
     servers = [who for who in (linux.Identity(*who) for who in state.get("servers", [])) if linux.alive(who)]
-    if not heal(state, 0.0):
-        raise OSError("its rules cannot be removed: see `nft list ruleset` there")
-    _forget(path)
-    return {
-        "ended": [who.pid for who in servers if not linux.alive(who)],
-        "left": [who.pid for who in servers if linux.alive(who)],
-    }
+    stuck = heal(state, 0.0)
+    _keep_stuck(path, state, stuck)
+    return {"ended": [who.pid for who in servers if not linux.alive(who)], "stuck": stuck}
+
+
+def _keep_stuck(path: str, state: Dict[str, Any], stuck: List[str]) -> None:
+    """After a healing: keep the state for the next try if something is still broken."""
+    if not stuck:
+        _forget(path)
+        return
+    try:
+        _write(path, {**state, "injector": [], "stuck": stuck})
+    except OSError as error:  # the state that was there before serves `heal` as well
+        _say("what is still broken is not in the folder: %s" % error)
+
+
+def _write(path: str, state: Dict[str, Any]) -> None:
+    with open(path + ".new", "w", encoding="ascii") as file:
+        json.dump(state, file)
+    os.replace(path + ".new", path)
 
 
 def _forget(path: str) -> None:
@@ -131,12 +146,15 @@ def _forget(path: str) -> None:
         return
 
 
-def heal(state: Dict[str, Any], lease_s: float) -> bool:
-    """Undo what the state says; then, a lease later, end the servers.  False: some rules of the network stay."""
+def heal(state: Dict[str, Any], lease_s: float) -> List[str]:
+    """Undo what the state says; then, a lease later, end the servers.  Returns what is still broken, in sentences."""
     _say("the injector is gone: healing %s" % json.dumps(state))
     whole = not state.get("table") or _remove_rules(0.0)
-    for device in state.get("queues", []):
-        queues.delete_root(device)
+    stuck = [
+        "our queue still holds up packets (`tc qdisc del dev %s root` removes it)" % device
+        for device in state.get("queues", [])
+        if not queues.delete_root(device)
+    ]
     mapped.repair(state.get("disk"))
     for clock in state.get("clocks", []):
         try:
@@ -145,18 +163,19 @@ def heal(state: Dict[str, Any], lease_s: float) -> bool:
             _say("cannot heal a clock: %s" % error)
     wrong = wall_clock.heal(state.get("host_clock"))
     if wrong:
-        _say("cannot put the host's clock right: %s" % wrong)
-    for server in state.get("attached", []):
-        attached.give_back(server)
+        stuck.append("the host's clock is still wrong (%s)" % wrong)
+    stuck.extend(filter(None, map(attached.give_back, state.get("attached", []))))
     servers: List[linux.Identity] = [linux.Identity(*who) for who in state.get("servers", [])]
     for who in servers:
         linux.signal_group(who, signal.SIGCONT)
-    whole = whole or _remove_rules(DELETING_S)  # nothing else had to wait for that
+    if not (whole or _remove_rules(DELETING_S)):  # nothing else had to wait for that
+        stuck.append("our firewall rules cannot be removed (see `nft list ruleset`)")
     until = time.monotonic() + lease_s
     while time.monotonic() < until and any(linux.alive(who) for who in servers):
         time.sleep(0.05)
     for who in servers:
         linux.kill(who)
+    stuck.extend("our server cannot be killed (process %d)" % who.pid for who in servers if linux.alive(who))
     for path in state.get("mounts", []):
         unmount(path)
     mapped.remove(state.get("disk"))
@@ -165,8 +184,8 @@ def heal(state: Dict[str, Any], lease_s: float) -> bool:
             os.unlink(path)
         except OSError:
             continue
-    _say("healed; the servers are gone" if whole else "the servers are gone")
-    return whole
+    _say("; ".join(stuck) or "healed; the servers are gone")
+    return stuck
 
 
 def _remove_rules(within_s: float) -> bool:

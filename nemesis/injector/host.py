@@ -68,15 +68,14 @@ class Host:
     def end(self) -> bool:
         """At the resident's end, at once: nothing of ours is left in force, and no server of ours.
 
-        False: some rules of the network are, and it is for the guardian to remove them.
+        False: something could not be undone, and is left to the guardian.
         """
         with contextlib.suppress(Refused):
             self.rules.heal()
         self.rules.close()
-        for device in self.queues.devices():
-            queues.delete_root(device)
+        undone = [not self.rules.faults, *map(queues.delete_root, self.queues.devices())]
         for server in self.servers.values():
-            server.leave()
+            undone.append(server.leave())
             for name in ("clock-" + server.name, "clock-%s.new" % server.name, ".nft.history"):
                 try:
                     os.unlink(os.path.join(self.folder, name))
@@ -91,7 +90,8 @@ class Host:
             self.clock.put()
         except Refused as error:
             print(error, file=sys.stderr, flush=True)
-        return not self.rules.faults
+            return False
+        return all(undone)
 
     def reap(self) -> None:
         for server in self.servers.values():

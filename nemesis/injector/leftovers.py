@@ -58,9 +58,9 @@ def clean(above: str, force: bool = False) -> Dict[str, Dict[str, str]]:
             if state is None and _may_be_needed(injector) and not force:
                 found["needed"][name] = "it is less than %d minutes old" % (YOUNG_S / 60)
                 continue
-            left = [] if state is None else (heal_folder(injector) or {}).get("left", [])
-            if left:
-                raise OSError("its server cannot be killed: process %s" % ", ".join(map(str, left)))
+            stuck = [] if state is None else (heal_folder(injector) or {}).get("stuck", [])
+            if stuck:
+                raise OSError("; ".join(stuck))
             _remove(run)
         except (OSError, ValueError, KeyError, TypeError) as error:
             found["stuck"][name] = str(error)
@@ -69,6 +69,18 @@ def clean(above: str, force: bool = False) -> Dict[str, Dict[str, str]]:
     if not found["live"] and _alone(REMOVE_S if found["gone"] else 0.0):
         _remove_strays(found)
     return found
+
+
+def still_broken(above: str) -> List[str]:
+    """What runs below `above` could not undo, and cannot be undone now either.  No injector may be at work."""
+    stuck: List[str] = []
+    for injector in sorted(glob.glob(glob.escape(above) + "/*/injector")):
+        if _is_ours(os.path.basename(os.path.dirname(injector)), injector):
+            with contextlib.suppress(OSError):  # a folder that we may not read is not of a run of ours
+                if (_state(injector) or {}).get("stuck"):
+                    stuck += (heal_folder(injector) or {}).get("stuck", [])
+                    abandon(injector)
+    return stuck
 
 
 def _is_ours(name: str, injector: str) -> bool:
@@ -126,7 +138,8 @@ def _remove_tables() -> List[str]:
 def _remove_queues() -> List[str]:
     devices = queues.ours()
     for device in devices:
-        queues.delete_root(device)
+        if not queues.delete_root(device):
+            raise Refused("tc did not delete the queue on %s" % device)
     return ["queue on %s" % device for device in devices]
 
 

@@ -10,7 +10,8 @@ back everything that the fault holds here, and verifies that; what another fault
     attach      {"server": {"find", "start", "hold", "program", "what", "log"}}
                                                             one that somebody else runs (`nemesis.injector.attached`)
     stop        {"how": "stop" | "kill"}                    end the server for good, by no fault
-    net         {"fault", "links": {address: what}, "flap": {"cut_ms", "whole_ms"}}
+    net         {"fault", "links": {address: what}, "flap": {"cut_ms", "whole_ms"}, "routed": [address]}
+                it is refused if there is no route to an address in "routed"
                 what comes from there:  {"drop": true}, {"loss_percent": 5}, {"bytes_per_s": 1000}
                 what goes there:        {"slow": {"bytes_per_s"}}, {"delay": {"delay_ms", "jitter_ms"}},
                                         {"reorder": {"percent", "delay_ms"}}, {"duplicate" or "corrupt": {"percent"}},
@@ -109,9 +110,10 @@ class Operations:
         return verified
 
     def _stop(self, request: Dict[str, Any]) -> Op:
-        verified = yield from self.host.server(request).end("kill" if request.get("how") == "kill" else "stop")
-        self.host.tell_guardian()
-        return verified
+        try:
+            return (yield from self.host.server(request).end("kill" if request.get("how") == "kill" else "stop"))
+        finally:
+            self.host.tell_guardian()  # of a server that did not start again, too
 
     def _mount(self, request: Dict[str, Any]) -> Op:
         path = request.get("path")
@@ -131,9 +133,11 @@ class Operations:
     def end_servers(self, gracefully: bool) -> Op:
         """Stop every server for good."""
         ended: Dict[str, Any] = {}
-        for server in self.host.servers.values():
-            ended[server.name] = yield from server.end("stop" if gracefully else "kill")
-        self.host.tell_guardian()
+        try:
+            for server in self.host.servers.values():
+                ended[server.name] = yield from server.end("stop" if gracefully else "kill")
+        finally:
+            self.host.tell_guardian()
         return ended
 
     # ---- faults ------------------------------------------------------------------------------------------------------

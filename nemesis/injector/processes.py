@@ -137,11 +137,12 @@ class ServerProcess:
         self.wanted = False
         return (yield from self.kill(how))
 
-    def leave(self) -> None:
-        """At the injector's own end, at once."""
+    def leave(self) -> bool:
+        """At the injector's own end, at once.  False: the server is not as it should be left."""
         if self.who is not None:
             self._signal(self.who, signal.SIGCONT)
             linux.kill(self.who)
+        return True
 
     # ---- the process -----------------------------------------------------------------------------------------------
 

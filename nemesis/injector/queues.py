@@ -15,6 +15,7 @@ The rules:
 2.  Our root queue has the handle 7e1e:, and is there while a fault needs it, and not a moment longer.
 3.  A fault counts when the kernel lists its disciplines under the handles that they were given.
 4.  An address without a route gets no packets, so it needs no queue: a peer may be in networks that we are not in.
+    A fault is refused if there is no route to the address that a peer's server uses (`check_routes`).
 """
 
 from __future__ import annotations
@@ -133,6 +134,7 @@ class Queues:
             if device not in kept:
                 delete_root(device)
                 if _root(device).get("handle") == ROOT:
+                    self.faults[fault_id] = gone  # or the next try would find nothing to undo, and succeed
                     raise Refused("our queue on %s cannot be removed" % device)
         for queue in gone.values():
             if queue.device in kept:
@@ -141,6 +143,13 @@ class Queues:
     def heal(self) -> None:
         for fault_id in list(self.faults):
             self.remove(fault_id)
+
+
+def check_routes(addresses: List[str]) -> None:
+    """Raises Refused if this host has no route to one of the addresses."""
+    unrouted = [address for address in addresses if not _device(address)]
+    if unrouted:
+        raise Refused("there is no route to %s" % ", ".join(unrouted))
 
 
 def discipline(link: Link) -> str:
@@ -225,13 +234,14 @@ def ours() -> List[str]:
     return [str(qdisc["dev"]) for qdisc in listed if qdisc.get("root") and qdisc.get("handle") == ROOT]
 
 
-def delete_root(device: str) -> None:
-    """Our root queue of the device, if it is ours and there."""
+def delete_root(device: str) -> bool:
+    """Deletes our root queue of the device, if it is there.  False: it may still be."""
     try:
         if _root(device).get("handle") == ROOT:
             _tc("qdisc", "del", "dev", device, "root")
     except Refused:
-        return
+        return not os.path.exists("/sys/class/net/" + device)
+    return True
 
 
 def _root(device: str) -> Dict[str, Any]:

@@ -265,6 +265,7 @@ class OnLinks(Kind):
                 "do": "net",
                 "fault": fault.id,
                 "links": {address: link for other in others for address in addresses[other]},
+                **({"routed": [addresses[other][0] for other in others]} if self.at_sender else {}),
                 **more,
             }
             for host, others in (_turned(grudge) if self.at_sender else grudge).items()

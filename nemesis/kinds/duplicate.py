@@ -10,7 +10,7 @@ from nemesis.kinds.base import PERCENT, AtSender, Card, Params
 class Duplicate(AtSender):
     name = "duplicate"
     doc = "A random share of the packets comes twice."
-    needs = "netem"  # nftables doubles them now, without netem; but what seeds draw depends on this
+    needs = "dup"
     params = {"percent": PERCENT}
     others = (Card(name, "", "shatter"),)
 

@@ -18,6 +18,7 @@ from harness.runs.conductor import ConductorOnHosts
 from harness.runs.observer import Observer
 from harness.watch.progress import Progress
 from nemesis.faults import Fault, Order, When
+from nemesis.limits import Limits
 from nemesis.schedule import Schedule
 
 HOSTS = ("n1", "n2", "n3")
@@ -226,6 +227,98 @@ def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_bega
     assert steps(ops, came) == ["invoke arm", "ok arm", "invoke start", "ok start", "invoke stop", "ok stop"]
     assert sent == ["n2: undo"]
     assert time.monotonic() < began + 40
+
+
+class Servers:
+    """Three servers that n3 leads, as their hosts report them.  `on_undo` is called with the host of each undo."""
+
+    def __init__(self, path: Path, on_undo: Callable[[Servers, str], object]) -> None:
+        self.record, self.on_undo = Recorder(path), on_undo
+        self.observer = Observer(self.record, HOSTS, (), Progress(quiet=True))
+        self.absent_at_faults: list[set[str]] = []
+        for host in HOSTS:
+            self.start(host)
+
+    def start(self, host: str, phase: str = "broadcast") -> None:
+        self.observer.report(host, "started", {}, controller_ns=time.monotonic_ns())
+        state = {"role": "LEADING" if host == "n3" else "FOLLOWING", "leader": 3, "epoch": 1, "established": True}
+        self.observer.report(host, "state", state | {"phase": phase}, controller_ns=time.monotonic_ns())
+
+    def send_all(self, orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+        for host, order in orders.items():
+            if order["do"] == "undo":
+                self.on_undo(self, host)
+                continue
+            self.absent_at_faults.append(self.observer.absent())
+            if order["do"] == "kill":
+                self.observer.report(host, "stopped", {}, controller_ns=time.monotonic_ns())
+        return yes(orders)
+
+    def conduct(self, *faults: Fault, rejoin_s: float = DEADLINE_S, detect_s: float = 0.0) -> list[Op]:
+        schedule = Schedule(1, 3, 0.1, 0.0, 0.1, 0.1, faults)
+        addresses, progress = dict.fromkeys(HOSTS, ("127.0.0.1",)), Progress(quiet=True)
+        ConductorOnHosts(
+            schedule, self.send_all, addresses, self.record, self.observer, progress,
+            limits=Limits(max_down=1), detect_s=detect_s, rejoin_s=rejoin_s,
+        ).run()  # fmt: skip
+        self.record.close()
+        return [op for op in read(self.record.path) if op.process == "nemesis"]
+
+
+ROLLING = Fault("f1", "rolling-restart", 0.0, 0.06, "oldest")
+
+
+def test_a_rolling_restart_waits_until_each_server_has_rejoined(tmp_path: Path) -> None:
+    def boot_slowly(servers: Servers, host: str) -> None:
+        servers.start(host, "synchronization")
+        if host != "n3":  # the last one, for which nobody waits
+            threading.Timer(0.1, servers.start, [host]).start()
+
+    servers = Servers(tmp_path / "history.jsonl", boot_slowly)
+    servers.conduct(ROLLING)
+    assert servers.absent_at_faults == [set(), set(), set()]
+
+
+def test_a_server_that_never_rejoins_is_waited_for_only_so_long_and_no_other_is_stopped(tmp_path: Path) -> None:
+    servers = Servers(tmp_path / "history.jsonl", lambda servers, host: servers.start(host, "synchronization"))
+    ops = servers.conduct(ROLLING, rejoin_s=0.1)
+    assert servers.absent_at_faults == [set()]
+    assert [op.value["fault"] for op in ops if op.type == "fail"] == ["f1_2", "f1_3"]
+
+
+def test_what_a_server_said_before_a_pause_counts_only_when_it_has_had_time_to_take_it_back(tmp_path: Path) -> None:
+    pauses = Fault("f1", "pause", 0.0, 0.01, "follower"), Fault("f2", "pause", 0.02, 0.01, "leader")
+    ops = Servers(tmp_path / "history.jsonl", lambda *_: None).conduct(*pauses, detect_s=0.2)
+    at = {(op.value["fault"], op.type, op.value["step"]): op.time for op in ops}
+    assert at["f2", "ok", "start"] - at["f1", "invoke", "stop"] >= 0.2e9
+
+
+def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(tmp_path: Path) -> None:
+    waits = Fault("f2", "kill", 0.0, 1.0, "reporter", when=When("elected", within_s=50.0))
+    schedule = Schedule(1, 3, 300.0, 0.0, 200.0, 250.0, (waits, FREEZE, Fault("f3", "kill", 100.0, 1.0, "all")))
+    record, progress, disarmed = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True), threading.Event()
+    undone: list[bool] = []
+
+    def arm(orders: Mapping[str, Order], when: When, over: threading.Event) -> dict[str, Answer]:
+        assert over.wait(DEADLINE_S)
+        disarmed.set()
+        return dict.fromkeys(orders, Answer(ok=False, error="it was disarmed"))
+
+    def send_all(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+        if all(order["do"] != "undo" for order in orders.values()):
+            return yes(orders)
+        undone.append(bool(undone) and disarmed.wait(DEADLINE_S))
+        return dict.fromkeys(orders, Answer(ok=False, error="no"))
+
+    addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
+    conductor = ConductorOnHosts(
+        schedule, send_all, addresses, record, Observer(record, HOSTS, (), progress), progress, arm
+    )
+    conductor.run()
+    record.close()
+    assert undone == [False, True, True]
+    assert [failure.fault for failure in conductor.not_undone] == [FREEZE]
+    assert not any(op.value.get("fault") == "f3" for op in read(record.path))
 
 
 def test_the_first_partition_does_not_wait_for_an_import() -> None:

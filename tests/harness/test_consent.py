@@ -64,7 +64,38 @@ def test_every_command_that_hits_hosts_has_the_option(command: str, capsys: pyte
     importlib.import_module(f"harness.cli.{command}")
     with pytest.raises(SystemExit):
         main([command, "--help"])
-    assert consent.OPTION in capsys.readouterr().out
+    said = capsys.readouterr().out
+    assert all(option in said for option in (consent.OPTION, "--max-down", "--never"))
+
+
+@pytest.mark.parametrize(("planned", "given"), [(1, "2"), (2, "1")])
+def test_limits_of_a_plan_and_of_options_combine_to_the_stricter(
+    planned: int, given: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "plan.toml").write_text(f'hosts.make = "lab:5"\nnemesis = {{ never = ["n3"], max_down = {planned} }}')
+    with pytest.raises(SystemExit):
+        main(["run", "--plan", str(tmp_path / "plan.toml"), "--never", "n2", "--max-down", given, "--dry-run"])
+    said = capsys.readouterr().out
+    assert [part[0] for part in said.split("\nn") if "(--never)" in part] == ["2", "3"]
+    assert "At most 1 server may be down" in said
+
+
+@pytest.mark.parametrize(
+    ("words", "says"),
+    [
+        (["failover", "--faults", "kill,isolate", "--never", "n2"], "--faults: isolate: n2 may never be hit"),
+        (["failover", "--faults", "halves", "--hosts", "lab:5", "--max-down", "1"], "at most 1 server may be"),
+        (["preflight", "--hosts", "lab:3", *(f"--never=n{n}" for n in (1, 2, 3))], "none of the faults is possible"),
+        (["campaign", "--for", "1m", "--never", "n9"], "never: n9 is not one of the hosts"),
+    ],
+)
+def test_commands_that_inject_faults_keep_to_the_limits_of_their_options(
+    words: list[str], says: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(SystemExit) as ended:
+        main([*words, "--results", str(tmp_path)])
+    assert ended.value.code == 254
+    assert says in capsys.readouterr().err
 
 
 def test_a_dry_run_needs_no_consent_and_names_each_host_and_fault(capsys: pytest.CaptureFixture[str]) -> None:

@@ -43,7 +43,7 @@ class Hosts:
         there = {fault.id for fault in schedules.load(Path(plan.nemesis.schedule)).faults}
         breaks = self.guilty <= there and self.turns(self.runs)
         verdict = check(BROKEN if breaks else HELD)
-        return SimpleNamespace(interrupted=False, verdict=verdict, folder=folders.create(results, "shrunk"))
+        return SimpleNamespace(repair="", interrupted=False, verdict=verdict, folder=folders.create(results, "shrunk"))
 
 
 @pytest.fixture
@@ -119,7 +119,9 @@ def test_a_spent_budget_keeps_the_best_so_far(shrink: Callable[..., ShrunkOnHost
 def test_a_search_that_was_interrupted_in_its_first_run_goes_on(shrink: Callable[..., ShrunkOnHosts]) -> None:
     class Interrupted(Hosts):
         def carry_out(self, plan: Plan, results: Path, _: Any) -> Any:
-            return SimpleNamespace(interrupted=True, failure="interrupted", folder=folders.create(results, "shrunk"))
+            return SimpleNamespace(
+                repair="", interrupted=True, failure="interrupted", folder=folders.create(results, "shrunk")
+            )
 
     with pytest.raises(KeyboardInterrupt):
         shrink(Interrupted({"f2"}))

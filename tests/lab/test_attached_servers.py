@@ -82,6 +82,16 @@ def test_a_server_that_comes_back_by_itself_is_killed_again_while_it_has_to_be_d
     assert pid_of(host) not in (server, came)
 
 
+def test_a_server_that_somebody_starts_after_our_start_failed_is_not_killed_again(host: Ensemble, server: int) -> None:
+    host.ask("n1", "attach", server=definition(host, server, start=["false"]))
+    host.ask("n1", "kill", fault="f1")
+    assert "does not start again" in host.refused("n1", "undo", fault="f1")
+    host.sh("n1", START[2])
+    came = pid_of(host)
+    wait_for(lambda: host.ask("n1", "status")["servers"]["server"]["pid"] == came, "the injector has found it")
+    assert host.ask("n1", "undo", fault="f1")["pid"] == came
+
+
 def test_a_pause_holds_every_process_of_the_server(host: Ensemble, server: int) -> None:
     child = child_of(host, server)
     host.ask("n1", "pause", fault="f1")

@@ -314,6 +314,7 @@ def test_abilities_are_found_by_trying(one: Ensemble) -> None:
     assert able["nft"] == ""
     assert able["faketime"] == ""
     assert able["tbf"] == ""
+    assert able["dup"] == ""
     assert able["mount"] == ""
     assert "netem" in able["netem"], "this kernel has none, and it says so"
     assert one.table("n1") == ""

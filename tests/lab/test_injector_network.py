@@ -157,6 +157,17 @@ def test_an_address_without_a_route_needs_no_queue(three: Ensemble, link: dict[s
     assert "there is no route to 10.66.0.11" in three.refused("n2", "net", fault="f2", links=apart)
 
 
+@pytest.mark.parametrize("kind", ["slow", "duplicate"])
+def test_a_fault_of_links_is_refused_if_one_peer_has_no_route(three: Ensemble, kind: str) -> None:
+    params = {"bytes_per_s": 1000} if kind == "slow" else {"percent": 50}
+    fault = Fault("f1", kind, 0.0, 1.0, targets="leader", shape="mute", params=params)
+    resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
+    order = resolved.orders(three.addresses | {"n3": ("10.66.0.11",)})["n2"]
+    assert three.refused("n2", **order) == "there is no route to 10.66.0.11"
+    assert three.table("n2") == ""
+    assert three.ask("n2", **resolved.orders(three.addresses | {"n3": ("10.42.0.3", "10.66.0.11")})["n2"])["rules"]
+
+
 def test_the_kernels_reason_is_not_hidden_by_queues_that_were_never_made(three: Ensemble) -> None:
     three.ask("n2", "net", fault="f1", links=from_(three, "n1", slow={"bytes_per_s": 1000}))
     links = {**from_(three, "n1", delay={"delay_ms": 50}), **from_(three, "n3", delay={"delay_ms": 50})}

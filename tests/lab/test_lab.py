@@ -271,6 +271,17 @@ print(os.path.exists(place))
 """
 
 
+def test_a_lab_whose_folder_was_deleted_is_listed_and_can_be_ended(tmp_path: Path) -> None:
+    provisioner = registry.provisioner("lab")
+    with Lab.up(1, tmp_path / "lab") as lab:
+        (lab.directory / "lab.json").unlink()
+        shutil.rmtree(lab.directory, ignore_errors=True)  # without root, some files are not ours
+        assert [one.hosts.names for one in provisioner.list() if one.directory == lab.directory] == [("n1",)]
+        assert provisioner.down(lab.directory)
+        assert not Path(f"/proc/{lab.pids['n1']}/ns/net").exists()
+        assert not provisioner.down(lab.directory)
+
+
 def test_without_a_directory_only_a_lab_that_nobody_uses_is_ended(tmp_path: Path) -> None:
     """In namespaces of its own: the labs of others on this machine are none of its business."""
     script = f'mount -t sysfs none /sys; exec {sys.executable} -c "$0" {tmp_path}'

@@ -78,7 +78,8 @@ def test_a_host_is_asked_to_drop_every_address_of_whom_it_bears_a_grudge() -> No
 def test_what_a_kernel_does_to_packets_that_are_sent_is_asked_of_the_sender() -> None:
     link = {"delay": {"delay_ms": 50}}
     assert fault("delay", shape="deaf", delay_ms=50).orders(ADDRESSES) == {
-        host: {"do": "net", "fault": "f1", "links": {"10.0.0.2": link, "fd00::2": link}} for host in ("n1", "n3")
+        host: {"do": "net", "fault": "f1", "links": {"10.0.0.2": link, "fd00::2": link}, "routed": ["10.0.0.2"]}
+        for host in ("n1", "n3")
     }
 
 
@@ -138,6 +139,7 @@ def test_every_kind_says_what_it_does_and_names_an_ability_that_hosts_are_asked_
         "tbf",
         "frames",
         "netem",
+        "dup",
         "faketime",
         "mount",
         "asking",

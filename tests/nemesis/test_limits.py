@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import itertools
 
+import msgspec
 import pytest
 
 from nemesis import storm
-from nemesis.conductor import START, Conductor, Dispatch, HostAnswer, Note
-from nemesis.faults import KINDS, Fault, resolve
+from nemesis.conductor import START, STOP, Conductor, Dispatch, Due, HostAnswer, Note
+from nemesis.faults import KINDS, Fault, When, resolve
 from nemesis.grudges import AIMED
 from nemesis.limits import NO_LIMITS, Limits, broken, within
 from nemesis.schedule import Schedule
@@ -74,6 +75,78 @@ def test_a_second_fault_is_refused_while_another_server_is_down() -> None:
     _, fail = conductor.due(second, View(FIVE, leader="n2"))
     assert isinstance(fail, Note)
     assert fail.error == "n1 and n2 would be broken at the same time, and at most 1 server may be"
+
+
+YES, NO = HostAnswer(True, {}), HostAnswer(False, {}, "it does not start")
+FIRST, SECOND = Fault("f1", "kill", 4.0, 2.0, "leader"), Fault("f2", "kill", 8.0, 2.0, "leader")
+
+
+def step(conductor: Conductor, what: str, fault: Fault, view: View, answer: HostAnswer = YES) -> str | None:
+    """Starts or stops the fault, with this answer from its hosts.  Returns why it was not sent."""
+    last = conductor.due(Due(0.0, what, fault=fault), view)[-1]
+    if isinstance(last, Note):
+        return last.error
+    assert isinstance(last, Dispatch)
+    conductor.answered(fault.id, dict.fromkeys(last.resolved.hosts, answer), 1.0)
+    return None
+
+
+def led_by(leader: str | None, *absent: str) -> View:
+    return View(FIVE, leader=leader, absent=frozenset(absent if leader else FIVE))
+
+
+@pytest.mark.parametrize(("max_down", "refused"), [(1, True), (2, False), (None, False)])
+def test_a_server_that_does_not_serve_counts_as_down_whatever_the_cause(max_down: int | None, refused: bool) -> None:
+    conductor = Conductor(schedule(FIRST), Limits(max_down))
+    assert conductor.awaited(led_by("n2", "n1")) == ({"n1"} if max_down else set())
+    assert bool(step(conductor, START, FIRST, led_by("n2", "n1"))) == refused
+
+
+def test_a_fault_that_waits_for_an_event_counts_the_servers_that_are_absent_when_the_event_comes() -> None:
+    fault = Fault("f1", "kill", 4.0, 2.0, "reporter", when=When("elected"))
+    for absent, expected in ((["n1"], Note), ([], Dispatch)):
+        conductor = Conductor(schedule(fault), Limits(max_down=1))
+        conductor.due(Due(4.0, START, fault=fault), led_by("n2"))
+        assert isinstance(conductor.reported("f1", {"n2": YES}, led_by("n2", *absent))[-1], expected)
+
+
+@pytest.mark.parametrize(("absent_before", "refused"), [((), False), (("n5",), True)])
+def test_in_an_election_that_a_fault_caused_only_those_count_that_did_not_serve_before(
+    absent_before: tuple[str, ...], refused: bool
+) -> None:
+    conductor = Conductor(schedule(FIRST, SECOND), Limits(max_down=2))
+    assert step(conductor, START, FIRST, led_by("n1", *absent_before)) is None
+    electing = msgspec.structs.replace(led_by(None), elected="n2")
+    assert conductor.awaited(electing) == set(), "a wait would prolong the first fault"
+    assert bool(step(conductor, START, SECOND, electing)) == refused
+
+
+def test_without_a_leader_and_without_a_fault_nobody_serves() -> None:
+    assert step(Conductor(schedule(FIRST), Limits(max_down=2)), START, FIRST, led_by(None))
+
+
+@pytest.mark.parametrize("last_try", [YES, NO])
+def test_no_fault_begins_while_another_cannot_be_undone_even_without_limits(last_try: HostAnswer) -> None:
+    conductor = Conductor(schedule(FIRST, SECOND))
+    step(conductor, START, FIRST, led_by("n1"))
+    step(conductor, STOP, FIRST, led_by("n2"), NO)
+    why = "f1 kill could not be undone on n1: it does not start"
+    for answer in (NO, last_try):
+        assert step(conductor, START, SECOND, led_by("n2")) == why
+        assert conductor.awaited(led_by("n2")) == {"n1"}
+        conductor.again("f1")
+        conductor.answered("f1", {"n1": answer}, 1.0)
+    assert [failure.final for failure in conductor.undo_failures] == ([] if last_try.ok else [True])
+    assert step(conductor, START, SECOND, led_by("n2")) == (None if last_try.ok else why)
+
+
+def test_a_host_that_refused_a_fault_has_nothing_to_undo() -> None:
+    fault = Fault("f1", "kill", 4.0, 2.0, "all")
+    conductor = Conductor(schedule(fault))
+    conductor.due(Due(4.0, START, fault=fault), led_by("n1"))
+    for _ in (START, STOP):
+        conductor.answered("f1", dict.fromkeys(FIVE, YES) | {"n2": NO}, 1.0)
+    assert conductor.undo_failures == []
 
 
 def test_a_schedule_says_of_each_fault_why_it_cannot_keep_to_the_limits() -> None:

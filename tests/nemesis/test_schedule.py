@@ -18,7 +18,7 @@ from nemesis.faults import KINDS, Fault, Kind, check
 from nemesis.schedule import Schedule, ScheduleError, parse
 from nemesis.storm import LONG_MAX_S, LONG_MIN_S, draw, for_good
 
-NETEM = ("nft", "tbf", "frames", "faketime", "netem")
+NETEM = ("nft", "tbf", "frames", "faketime", "netem", "dup")
 
 
 @pytest.mark.parametrize("act_s", [12.0, 20.0])

@@ -79,7 +79,7 @@ SEEDS_OF_KNOBS = range(1, 51)
 ABILITIES: dict[str, tuple[str, ...]] = {
     "no ability": (),
     "all but netem": ("nft", "tbf", "frames", "faketime"),
-    "all abilities": ("nft", "tbf", "frames", "faketime", "netem"),
+    "all abilities": ("nft", "tbf", "frames", "faketime", "netem", "dup"),
 }
 DURATIONS_S = (60.0, 240.0)
 KINDS: dict[str, tuple[str, ...]] = {"every kind": (), "kill and pause": ("kill", "pause")}

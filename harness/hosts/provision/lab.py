@@ -22,7 +22,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
@@ -54,7 +54,10 @@ _TOOLS_WITHOUT_ROOT = (Missing("newuidmap", "namespaces without root", "uidmap")
 
 @dataclass
 class Lab:
-    """A lab that is up.  `hosts` maps names to addresses, `pids` names to the host's process 1 on this machine."""
+    """A lab that is up.  `hosts` maps names to addresses, `pids` names to the host's process 1 on this machine.
+
+    `pids` is empty for a lab whose directory was deleted.
+    """
 
     directory: Path
     hosts: dict[str, str]
@@ -173,14 +176,32 @@ class Lab:
 
 def running() -> list[Lab]:
     """The labs that are up on this machine and can be seen by this user, found among the processes, not in a file."""
+    pids = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdigit()]
+    # A warden's descendants are forks, with the same command line.
+    processes = {pid: path for pid in pids if (path := _warden_directory(pid)) is not None}
     labs = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit() and (path := _warden_directory(int(entry.name))) is not None:
-            with contextlib.suppress(UsageError):
-                lab = Lab.open(path)
-                if lab.warden_pid == int(entry.name):
-                    labs.append(lab)
+    for pid, path in processes.items():
+        with contextlib.suppress(UsageError):
+            if (lab := Lab.open(path)).warden_pid == pid:
+                labs.append(lab)
+                continue
+        with contextlib.suppress(OSError, ValueError):  # it has ended, or is another user's
+            labs += _without_files(pid, processes)
     return sorted(labs, key=lambda lab: str(lab.directory))
+
+
+def _without_files(pid: int, processes: Mapping[int, Path]) -> list[Lab]:
+    """The lab of this process, if it is a warden whose directory was deleted.  Nobody can reach its hosts."""
+    path = processes[pid]
+    if processes.get(_parent(Path(f"/proc/{pid}"))) == path:
+        return []
+    with contextlib.suppress(FileNotFoundError):  # as the warden sees it: it may have a file system of its own
+        if json.loads(Path(f"/proc/{pid}/root{path}/lab.json").read_text()).get("warden") == pid:
+            return []
+    if not any(_parent(Path(f"/proc/{other}")) == pid for other in processes if processes[other] == path):
+        return []  # it has no hosts: it is about to make its directory, or has just removed it
+    _, hosts, _, creator, scheme, *_ = _warden_arguments(pid)
+    return [Lab(path, _addresses(int(hosts)), {}, pid, int(creator), scheme)]
 
 
 def end(directory: Path, warden_pid: int | None = None) -> None:
@@ -249,11 +270,14 @@ class LabProvisioner:
         lab = self._made.pop(path, None)
         if lab is not None:
             lab.down()
-        elif (path / "lab.json").exists():
+            return True
+        marked = (path / "lab.json").exists()
+        if marked:
             end(path)
-        else:
-            return False
-        return True
+        without_files = [lab for lab in running() if lab.directory == path and not lab.pids]
+        for lab in without_files:
+            lab.down()
+        return marked or bool(without_files)
 
     def list(self) -> Sequence[Standing]:
         """The labs that are up, each with the processes that made it for themselves or are logged in to its hosts."""
@@ -270,7 +294,8 @@ PROVISIONER = LabProvisioner()
 
 def _hosts(lab: Lab) -> Hosts:
     # Without root, most of their processes belong to other users, over whom only the lab's own root has power.
-    entry = () if os.geteuid() == 0 else ("nsenter", "-U", "-t", str(next(iter(lab.pids.values()))))
+    inside = next(iter(lab.pids.values()), lab.warden_pid)
+    entry = () if os.geteuid() == 0 else ("nsenter", "-U", "-t", str(inside))
     command = (*entry, sys.executable, "-P", "-s", "-S", "-m", power.__name__, str(lab.directory))
     able = ("freeze", "power") if lab.scheme == "vms" else ("freeze",)
     return Hosts(tuple(lab.hosts), lab.ssh_config, lab.hosts, lab.directory, Outside(command, able))
@@ -312,12 +337,18 @@ def _addresses(hosts: int) -> dict[str, str]:
 
 def _warden_directory(pid: int) -> Path | None:
     """The directory of the lab that this process is the warden of; None when it is not one, or has ended."""
+    arguments = _warden_arguments(pid)
+    return Path(arguments[0]) if arguments else None
+
+
+def _warden_arguments(pid: int) -> list[str]:
+    """The words after `serve` in a warden's command line; none for any other process."""
     try:
         words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
-        return None
+        return []
     marks = [at for at, word in enumerate(words) if word == b"serve" and words[at - 1] == warden.__name__.encode()]
-    return Path(os.fsdecode(words[marks[0] + 1])) if marks and not words[0].endswith(b"unshare") else None
+    return list(map(os.fsdecode, words[marks[0] + 1 :])) if marks and not words[0].endswith(b"unshare") else []
 
 
 def _is_warden(pid: int, directory: Path) -> bool:

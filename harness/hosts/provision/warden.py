@@ -87,14 +87,10 @@ def sweep(directory: str, lock: int) -> None:
     Files are removed through the `lock`: by now the path may lead to another lab, or wherever another user likes.
     """
     if not _holds(lock, "lab.json"):
+        if not os.path.exists(directory):  # somebody deleted it
+            _remove_cgroups(directory)
         return
-    for _ in range(_SWEEPS_MAX):
-        try:
-            for cgroup in container.cgroups_of(directory):
-                os.rmdir(cgroup)
-            break
-        except OSError:  # its last processes are still dying
-            time.sleep(0.05)
+    _remove_cgroups(directory)
     for name in OWN_NAMES:
         for _ in range(_SWEEPS_MAX):
             shutil.rmtree(name, ignore_errors=True, dir_fd=lock)
@@ -106,6 +102,16 @@ def sweep(directory: str, lock: int) -> None:
             time.sleep(0.02)
     with contextlib.suppress(OSError):
         os.rmdir(directory)
+
+
+def _remove_cgroups(directory: str) -> None:
+    for _ in range(_SWEEPS_MAX):
+        try:
+            for cgroup in container.cgroups_of(directory):
+                os.rmdir(cgroup)
+            return
+        except OSError:  # its last processes are still dying
+            time.sleep(0.05)
 
 
 def _holds(lock: int, name: str) -> bool:

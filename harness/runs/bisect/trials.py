@@ -73,6 +73,8 @@ class Trials:
             why = outcome.verdict.summary if shown == "broken" else outcome.failure or outcome.verdict.summary
             release.runs.append(ReleaseRun(shown, run, why))
             self._write()
+        if outcome.repair:
+            raise HarnessError(outcome.repair)
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
         words = {"broken": f"{self.found.promise} is broken", "held": f"{self.found.promise} holds"}

@@ -128,6 +128,8 @@ class Measurement:
         self._progress.say(f"{target.system}: {counted(sum(missing.values()), 'round')} to go")
         outcome = carry_out(plan.replace(nemesis=nemesis), self.folder / "runs", self._progress)
         self._write()
+        if outcome.repair:
+            raise HarnessError(outcome.repair)
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
         if outcome.failure:

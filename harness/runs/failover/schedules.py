@@ -19,7 +19,7 @@ import msgspec
 from harness import UsageError
 from harness.plan.schema import MAX_WORKERS, Plan, WorkloadPlan, ensemble_of, host_names, system_of
 from harness.plan.toml import did_you_mean
-from harness.runs.scheduling import value_of
+from harness.runs.scheduling import over_limits, value_of
 from nemesis.faults import KINDS, Fault
 from nemesis.grudges import SHAPES
 from nemesis.schedule import Schedule
@@ -50,13 +50,16 @@ def faults() -> Mapping[str, Fault]:
 
 
 def check_faults(plan: Plan, words: Sequence[str]) -> None:
-    """Refuse faults that do not exist, or that make no sense for the plan's system.  Raises UsageError."""
+    """Refuse faults that do not exist, make no sense for the system, or exceed the limits.  Raises UsageError."""
     for word in words:
         if word not in faults():
             raise UsageError(f"there is no {word!r}{did_you_mean(word, faults())}", where="--faults")
         for host in host_names(plan):
             if why := system_of(plan).cannot(host).get(faults()[word].kind):
                 raise UsageError(f"{word}: {why}", where="--faults")
+        for why in over_limits(plan, _schedule([word], 0, len(host_names(plan)), for_s=1.0)).values():
+            remedy = "Leave this fault out, or change the limits (--max-down, --never)."
+            raise UsageError(f"{word}: {why}", where="--faults", remedy=remedy)
 
 
 def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Schedule]:

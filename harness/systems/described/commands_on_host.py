@@ -49,6 +49,7 @@ LOG_PERIOD_S = 0.1
 ASK_S = 5.0
 """Maximum number of seconds that `ask` and `ready` may take."""
 READY_PAUSE_S = 0.1
+READY_AGAIN_S = 0.5
 LINGER_S = 2.0
 """Seconds that the rest of the group has to end after the server."""
 PR_SET_CHILD_SUBREAPER = 36
@@ -125,9 +126,14 @@ class Commands:
     # ---- besides the server ------------------------------------------------------------------------------------------
 
     def get_ready(self) -> None:
-        while self.output(self.said["ready"], ASK_S)[0] != 0:
-            time.sleep(READY_PAUSE_S)
-        say(ready=True)
+        """Says when `ready` succeeds.  Beside an attached server it keeps trying, as it does not see the restarts."""
+        while True:
+            while self.output(self.said["ready"], ASK_S)[0] != 0:
+                time.sleep(READY_PAUSE_S)
+            say(ready=True)
+            if not self.said.get("attached"):
+                return
+            time.sleep(READY_AGAIN_S)
 
     def ask(self) -> None:
         while True:
@@ -237,7 +243,8 @@ def main(place: str) -> int:
     if commands.who:
         os.fchown(1, commands.who["user"], commands.who["group"])  # a server may open /dev/stdout anew
     server = commands.begin(["sh", "-c", commands.said["start"]])
-    say(started=server.pid)
+    if not commands.said.get("attached"):
+        say(started=server.pid)
     for wanted, work in (("ready", commands.get_ready), ("ask", commands.ask), ("clients", commands.listen)):
         if commands.said.get(wanted):
             threading.Thread(target=work, daemon=True).start()

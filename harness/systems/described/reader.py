@@ -56,13 +56,17 @@ class DescribedLog:
 
     path = LOG
 
-    def __init__(self, identity: str, patterns: Patterns, *, asks: bool = False, has_ready: bool = False) -> None:
+    def __init__(
+        self, identity: str, patterns: Patterns, *, asks: bool = False, has_ready: bool = False, started: bool = False
+    ) -> None:
+        """`started`: the server takes part already, before the first line."""
         self._identity = identity
         self.patterns = patterns
         self._asks = asks
         self._has_ready = has_ready
         self._signatures = Signatures()
         self._begin()
+        self._started = started
 
     def _begin(self) -> None:
         """What comes next is of another process."""
@@ -103,9 +107,10 @@ class DescribedLog:
         if "started" in event or "gone" in event:
             self._begin()
         elif "ready" in event:
-            self._started = True
-            yield ProcessStarted(WHEN_READ)
-            yield from self._held
+            if not self._started:  # of an attached server it comes again and again
+                self._started = True
+                yield ProcessStarted(WHEN_READ)
+                yield from self._held
         elif "ended" in event:
             yield Complaint(WHEN_READ, event["ended"], event["ended"])
         else:

@@ -31,13 +31,17 @@ class NoSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A described system has none: its file says it all."""
 
 
+class AlreadyRunning(NoSettings, frozen=True):
+    """The settings of servers that a run attaches to.  They take part from the beginning, and outlive our program."""
+
+
 def described(path: Path) -> type[System]:
     """The plug-in that a file describes.  Raises UsageError."""
     description = read(path)
 
     class FromFile(Described):
         def __init__(self, settings: NoSettings, ensemble: Ensemble) -> None:
-            super().__init__(description, ensemble)
+            super().__init__(description, ensemble, attached=isinstance(settings, AlreadyRunning))
 
         @classmethod
         def configured(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
@@ -50,7 +54,7 @@ def described(path: Path) -> type[System]:
                         where="[attach]",
                         remedy=f"Name what runs the server, or correct `ports` in {path}.",
                     )
-            return ConfiguredServers(NoSettings(), {host: sid for sid, host in enumerate(servers, 1)}, {})
+            return ConfiguredServers(AlreadyRunning(), {host: sid for sid, host in enumerate(servers, 1)}, {})
 
     return FromFile
 
@@ -60,7 +64,8 @@ class Described:
 
     Settings = NoSettings
 
-    def __init__(self, description: Description, ensemble: Ensemble) -> None:
+    def __init__(self, description: Description, ensemble: Ensemble, *, attached: bool = False) -> None:
+        self._attached = attached
         self._said = description
         self._places = ensemble.places
 
@@ -105,7 +110,9 @@ class Described:
             key: [_pattern(key, _fill(text, values, quoted)) for text in getattr(says, key)]
             for key in says.__struct_fields__
         }
-        return DescribedLog(self.identity(host), patterns, asks=self.asks, has_ready=bool(self._said.ready))
+        return DescribedLog(
+            self.identity(host), patterns, asks=self.asks, has_ready=bool(self._said.ready), started=self._attached
+        )
 
     def clients(self) -> CommandClients | None:
         clients = self._said.clients
@@ -113,10 +120,10 @@ class Described:
 
     def beside(self) -> Described | None:
         """See `harness.systems.running.Questioned`."""
-        if not self.asks:
+        if not (self.asks or self._said.ready):
             return None
-        only_asks = msgspec.structs.replace(self._said, start="exec sleep infinity", ready="", files={}, clients=None)
-        return Described(only_asks, Ensemble(self._places))
+        only_asks = msgspec.structs.replace(self._said, start="exec sleep infinity", files={}, clients=None)
+        return Described(only_asks, Ensemble(self._places), attached=True)
 
     def cannot(self, host: str) -> Mapping[str, str]:
         return {"clock": "the clock of commands cannot be bent, since they may run as any user"}
@@ -132,6 +139,7 @@ class Described:
         address = values["address"] if values["address"].startswith("127.") else "127.0.0.1"
         commands = {
             "user": said.user,
+            "attached": self._attached,
             "start": _fill(said.start, values),
             "ready": _fill(said.ready, values),
             "ask": _fill(said.ask.command, values),
