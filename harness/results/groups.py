@@ -41,7 +41,7 @@ def of_group(ops: Iterable[Op], group: str, members: Collection[str]) -> Iterato
             }
             own = {"ensemble": ensemble, "quorum": {"kind": "majority"}, "groups": None}
             yield msgspec.structs.replace(op, value=value | own)
-        elif op.f in ("state", "stored") and isinstance(value, dict):
+        elif op.f in ("state", "stored", "status") and isinstance(value, dict):
             if value.get("group") == group:
                 yield msgspec.structs.replace(op, value={**value, "group": None})
         elif op.f != "group":

@@ -126,13 +126,15 @@ class RunOutcome:
         }
 
 
-def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = False) -> RunOutcome:
+def carry_out(
+    plan: Plan, results: Path, progress: Progress, *, keep: bool = False, refuse_logs: bool = True
+) -> RunOutcome:
     """Carry the plan out and judge what was seen.  `keep`: leave the hosts up, with the run's files on them.
 
     UsageError: the plan cannot be carried out, which is said before anything is made, or not on these hosts; no folder
     is left then, nor of a run that was interrupted before its history began.  A harness that fails once it has is no
     error here: the outcome says so in `failure`, beside the verdict on what there is.  UnreadableLog is raised
-    even then, and the folder stays, with the logs.
+    even then, and the folder stays, with the logs.  Without `refuse_logs` it is a `failure` like any other.
     """
     progress.hold_clock()
     given, left_out = scheduling.given_schedule(plan)
@@ -169,7 +171,7 @@ def carry_out(plan: Plan, results: Path, progress: Progress, *, keep: bool = Fal
                 failure, interrupted = _in_words(error, folder), isinstance(error, KeyboardInterrupt)
                 hosts_failed = isinstance(error, HostError)
                 LOG.exception("the run ended before its time")
-                refusal = error if isinstance(error, UnreadableLog) else None
+                refusal = error if refuse_logs and isinstance(error, UnreadableLog) else None
                 progress.say(f"the run ended before its time: {'a log is not understood' if refusal else failure}")
             finally:
                 folder.end()

@@ -126,7 +126,7 @@ def test_the_first_good_release_is_named_also_after_a_kill(
 ) -> None:
     tried: list[str] = []
 
-    def carry_out(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
+    def carry_out(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
         """A run on hosts, as it would end."""
         version = plan.system_settings.version  # type: ignore[union-attr]
         tried.append(version)
@@ -179,7 +179,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
 ) -> None:
     ticks: list[int] = []
 
-    def carry_out(plan: Plan, results: Path, progress: Progress) -> RunOutcome:
+    def carry_out(plan: Plan, results: Path, progress: Progress, **_: object) -> RunOutcome:
         ticks.append(plan.system_settings.tick_ms)  # type: ignore[union-attr]
         history = BROKEN if ticks[-1] < 300 else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(ticks) == 4)

@@ -165,6 +165,14 @@ def test_the_accepted_epoch_is_unknown_after_leading_an_epoch_that_was_not_logge
 # ---- who acknowledged ------------------------------------------------------------------------------------------------
 
 
+def test_an_observer_reports_its_roles_although_it_never_hears_a_vote_of_its_own() -> None:
+    server = Server(4, "n1 n2 n3 n4", observers="n4")
+    peer = "QuorumPeer[myid={sid}]:QuorumPeer"
+    assert server.logs(("main:ZKDatabase", "Snapshot loaded in 5 ms, highest zxid is 0x0")).states == []
+    server.logs((peer, "LOOKING"), (peer, "Peer state changed: observing - broadcast"))
+    assert [(said.role, said.serving) for said in server.states] == [("LOOKING", False), ("OBSERVING", True)]
+
+
 def test_an_observer_is_no_part_of_the_majority_that_acknowledges_an_epoch() -> None:
     server = Server(1, "n1 n2 n3 n4 n5", observers="n4 n5")
     server.logs(*elected(1, 1, 1, 2, 3), phase("leading - synchronization"))

@@ -66,7 +66,8 @@ class Trials:
         return checks.check(plan.replace(name=version), "--install")
 
     def _run(self, release: TriedRelease, plan: Plan) -> None:
-        outcome = carry_out(plan, self.folder / "runs", Progress(quiet=True))
+        # A release whose log is not understood is unknown, and the search goes on around it.
+        outcome = carry_out(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=False)
         shown = outcome_of(outcome.verdict, self.found.promise)
         if shown == "broken" or not outcome.interrupted:
             run = str(outcome.folder.path.relative_to(self.folder))

@@ -22,7 +22,7 @@ line                                      what it says
 ========================================  =============================================================================
 
 The first statement of a process is its first own vote: from then on it can take part.  A JVM boots for up to ten
-seconds before that.
+seconds before that.  An observer sends itself no vote, so its first statement is its first role.
 
 What is not known is null: after a start, the accepted epoch until the first LEADERINFO.  The epochs in the acks of
 others are not known either: their zxids are in the evidence as `acked_zxids`, and only our own pair is in `epoch_acks`.
@@ -141,6 +141,7 @@ class ZooKeeperLog:
         self._sid = places[host].sid
         self._sid_by_address = {f"{p.address}:{settings.quorum_port}": p.sid for p in places.values()}
         voters = {place.sid for place in places.values() if place.host not in ensemble.observers}
+        self._observes = host in ensemble.observers
         weights = {places[host].sid: weight for host, weight in ensemble.weights.items()}
         self._quorum = Quorum(voters, [ensemble.sids(group) for group in ensemble.groups], weights)
         self._said: dict[str, Any] = {}
@@ -150,6 +151,7 @@ class ZooKeeperLog:
     def _start(self) -> None:
         self._role: Role = "LOOKING"
         self._phase: str | None = "election"
+        self._has_role = False
         self._round = 0
         self._vote: dict[str, int] | None = None
         self._votes: dict[int, dict[str, Any]] = {}
@@ -300,6 +302,7 @@ class ZooKeeperLog:
         self._exception_follows = True
 
     def _looking(self) -> None:
+        self._has_role = True
         if self._role == "LEADING":
             self._reigned = max(self._reigned, self._epoch or 0)
             self._learners_before, self._learners = self._learners, set()
@@ -319,7 +322,7 @@ class ZooKeeperLog:
             return
         if self._role == "LOOKING":
             self._elected(role)
-        self._role, self._phase = role, phase
+        self._role, self._phase, self._has_role = role, phase, True
         if role == "LEADING":
             if phase == "synchronization" and self._epoch is not None:
                 self._leads(self._epoch)
@@ -391,7 +394,8 @@ class ZooKeeperLog:
             "epoch": self._epoch,
             "established": self._established,
         }
-        if value == self._said or self._vote is None:
+        takes_part = self._has_role if self._observes else self._vote is not None
+        if value == self._said or not takes_part:
             return None
         self._said = dict(value)
         evidence, self._evidence = self._evidence, {}
