@@ -3,8 +3,8 @@
 The model.  The world is made of the run's conditions (`checker.conditions`), which all groups share, and of the states
 that the group's servers reported last (`checker.servers`).
 
-A server is *fit* while it runs, its state is known, its host is not starved, and no possible effect on it says
-otherwise.  So a server that just started is not fit before its first report: a JVM boots for up to ten seconds.
+A server is *fit* while it runs, its state is known, and no possible effect on it says otherwise.  A server *boots* from
+its start to its first report, and counts as down meanwhile: the others must converge without it.
 
 What a report does not say equals nothing and differs from nothing: a follower whose leader or epoch is unknown follows
 whoever leads, as far as anybody knows.
@@ -47,9 +47,10 @@ class _HeardUntil:
 class Availability(Servers):
     """Feed it every op of controller, nemesis and servers, in order and with typed values, before the checkers."""
 
-    def __init__(self, run: RunOp, knowledge_ends: int = FOR_EVER) -> None:
+    def __init__(self, run: RunOp, knowledge_ends: int = FOR_EVER, created: int | None = None) -> None:
+        """`created`: for one of a run's many groups, the run time, in ns, at which it was made."""
         hosts = run.ensemble
-        self.conditions = Conditions(run.effects)
+        self.conditions = Conditions(run)
         super().__init__(run, self.conditions.running, dict.fromkeys(hosts), dict.fromkeys(hosts), {})
         self.knowledge_ends = knowledge_ends
         """Run time, in ns, after which silence proves nothing (the end of a history that was cut)."""
@@ -64,6 +65,21 @@ class Availability(Servers):
         self.spells = Spells(hosts)
         self.majority: frozenset[str] | None = None
         """The majority that has to have a leader now."""
+        self.verified_majority: frozenset[str] | None = None
+        """The one that there would be if only verified faults had happened: no others, and no crashes."""
+        self.created = -FOR_EVER if created is None else created
+        self.servers = self.effects.downs if created is None else self.electorate.voters
+        """The hosts that take part in the group; a set of hosts is an `int`, as in `Conditions`."""
+        self.known = 0
+        """The hosts whose servers run in a known state."""
+        self.booting = 0
+        """The hosts whose servers run, and have not reported a state since they started."""
+        self.crashed = 0
+        """The hosts whose servers stopped with no fault, and have not reported a state since."""
+        self.joined: Op | None = None
+        """The last `state` of a server that had no known state before it."""
+        self.error_ns = 0
+        """The greatest `time_error` so far."""
         self.revision = 0
         """Rises when anything but a state changes: who runs, and what is in force."""
         self.look_after = -FOR_EVER
@@ -72,7 +88,9 @@ class Availability(Servers):
         """The first op after this time, in ns, leaves a copy of the world before it in `before`."""
         self.before: tuple[Servers, list[dict[str, Any]]] | None = None
         """The servers and the faults in force when the picture was due."""
-        self._known = self._fit = self._once_fit = 0  # sets of hosts, as in `Conditions`
+        self._fit = self._once_fit = self._claimants = self._joins = 0
+        self._unheard = self.effects.downs
+        self._reports_followers = "convergence" not in run.unjudged
         self._heard: dict[Process, _HeardUntil] = {host: _HeardUntil() for host in hosts}
         self._in_words: tuple[int, frozenset[Atom]] = (0, frozenset())
 
@@ -101,11 +119,13 @@ class Availability(Servers):
         if time > self.now:  # noqa: PLR1730 - twice as fast as max
             self.now = time
         heard = self._heard.get(op.process)
-        if heard is not None and (latest := time + (op.time_error or 0)) > heard.settled:
-            heard.settled = latest
+        if heard is not None:
+            heard.settled = max(heard.settled, op.latest)
+            self.error_ns = max(self.error_ns, op.time_error or 0)
         if changed:
-            if lost := self._known & self.conditions.stateless:
-                self._known ^= lost
+            self._unheard &= self.conditions.unheard
+            if lost := self.known & self.conditions.stateless:
+                self.known ^= lost
                 for host in self.effects.hosts_down(lost):
                     self.states[host] = None
                     self._serve(op, host, None, False, False)
@@ -126,12 +146,16 @@ class Availability(Servers):
             heard.settled = time + error
         if time - error > heard.not_before:  # noqa: PLR1730
             heard.not_before = time - error
-        last = self.states[host]
-        if last is None:
+        if error > self.error_ns:  # noqa: PLR1730
+            self.error_ns = error
+        if self.states[host] is None:
+            self.joined = op
+            self._joins += 1
             if self.running[host] is False:
                 return news
             self.running[host] = news = True
-            self._known |= self.effects.down[host]
+            self.known |= self.effects.down[host]
+            self._unheard &= ~self.known
             self._look()
         self.states[host] = state
         self.state_ops[host] = op.index
@@ -151,6 +175,9 @@ class Availability(Servers):
         """Returns whether that is new."""
         new = serves is not self.serves[host] and self.spells.feed(op, self.now, host, serves, leads)
         self.serves[host] = serves
+        if new and (leads or self._claimants):
+            down = self.effects.down[host]
+            self._claimants = self._claimants | down if leads and serves is not None else self._claimants & ~down
         if established is not (host in self.leading):
             self.find_leading()
             new = True
@@ -159,9 +186,22 @@ class Availability(Servers):
 
     def _look(self) -> None:
         self.revision += 1
-        self._fit = fit = self._known & ~self.conditions.unfit
-        self._once_fit |= fit
-        self.majority = self.electorate.majority(self.conditions, fit)
+        conditions, effects = self.conditions, self.effects
+        self._fit = fit = self.known & ~conditions.unfit
+        self._once_fit |= fit & ~conditions.starvation.now
+        self.booting = effects.downs & ~(self.known | conditions.stopped | self._unheard)
+        if conditions.crashed or self.crashed:
+            self.crashed = (
+                (self.crashed | conditions.crashed) & self.electorate.voters & ~(self.known | conditions.sure)
+            )
+        majority, verified = self.electorate.majority, conditions.verified
+        self.majority = majority(conditions.possible, conditions.sure, conditions.gone | self.booting, fit)
+        if verified == conditions.possible and not (self.crashed or self._unheard):
+            self.verified_majority = self.majority
+        else:
+            up = self.known | self.crashed
+            gone = effects.downs & ~up | effects.paused(verified)
+            self.verified_majority = majority(verified, verified, gone, up & ~effects.unfit(verified))
 
     # ---- what is ----
 
@@ -178,6 +218,11 @@ class Availability(Servers):
         return self.effects.atoms(self.conditions.sure)
 
     @property
+    def events(self) -> int:
+        """Rises with each op that may end a span, except the nemesis's `invoke` and `fail`."""
+        return self.conditions.events + self._joins
+
+    @property
     def end(self) -> int:
         """The run time, in ns, up to which what no op has ended is known to last."""
         reported = max(heard.not_before for heard in self._heard.values())
@@ -186,10 +231,10 @@ class Availability(Servers):
     def earliest(self, op: Op) -> int:
         """The run time, in ns, before which a report did not happen: it came after its server's earlier states."""
         heard = self._heard.get(op.process)
-        return op.earliest if heard is None or op.f == "starved" else max(op.earliest, heard.not_before)
+        return op.earliest if heard is None else max(op.earliest, heard.not_before)
 
     def fit(self, host: str) -> bool:
-        """Whether it surely runs in a known state, gets the processor, and suffers nothing that keeps it from work."""
+        """Whether it surely runs in a known state, and suffers nothing that keeps it from work."""
         return self._fit & self.effects.down[host] != 0
 
     def settled(self, op: Op, hosts: Iterable[str]) -> int:
@@ -212,13 +257,30 @@ class Availability(Servers):
 
     def interrupts(self, op: Op, hosts: Collection[str]) -> bool:
         """Whether this is a report that may end the situation of these hosts: who is fit, and who can talk to them."""
-        if op.process in hosts:
-            return op.f in ("started", "healed", "stopped", "starved")
-        return op.f in ("started", "healed") and op.process in self.voters
+        if op.f == "stopped":
+            return op.process in hosts
+        gives_back = op is self.joined or op.f in ("started", "healed")
+        return gives_back and (op.process in hosts or op.process in self.voters)
 
     def may_have_quorum(self, host: str) -> bool:
         """Whether the voters that may still be talking with `host`, itself included, hold a quorum."""
-        return self.electorate.may_have_quorum(self.conditions, host)
+        return self.electorate.may_have_quorum(self.conditions.sure, self.conditions.gone | self.booting, host)
+
+    def has_leader(self) -> bool:
+        """Whether a server leads, and a quorum follows it that no fault has surely paused or cut from it.
+
+        Where `convergence` is not judged, the system may not report followers.  There every voter that runs counts.
+        """
+        conditions, down = self.conditions, self.effects.down
+        for leader in self.effects.hosts_down(self._claimants & ~conditions.gone):
+            silent = conditions.gone
+            if self._reports_followers:
+                for voter in self.voters:
+                    if not self.follows(voter, leader):
+                        silent |= down[voter]
+            if self.electorate.may_have_quorum(conditions.sure, silent, leader):
+                return True
+        return False
 
     def connected_quorum(self) -> bool:
         """Whether fit voters that hear each other, directly or through others of them, hold a quorum, while no fault is
@@ -226,7 +288,7 @@ class Availability(Servers):
         conditions = self.conditions
         return (
             conditions.possible == conditions.sure
-            and conditions.stopped | self._known == self.effects.downs
+            and conditions.stopped | self.known == self.effects.downs
             and self.electorate.connected_quorum(conditions, self._fit)
         )
 
@@ -235,8 +297,9 @@ class Availability(Servers):
         return [ensemble[host].sid for host in hosts]
 
     def never_got_the_processor(self) -> bool:
-        """Whether each voter's host was starved, and no voter ever was fit."""
-        return self.conditions.starvation.hosts.issuperset(self.voters) and not self._once_fit & self.electorate.voters
+        """Whether each voter's host was starved, and no voter ever was fit while its host was not."""
+        starved = self.conditions.starvation.periods
+        return all(host in starved for host in self.voters) and not self._once_fit & self.electorate.voters
 
     def faults_now(self) -> list[dict[str, Any]]:
         """The faults that may be in force, for a violation."""

@@ -24,8 +24,7 @@ ends, and a promise is judged by the side that does not accuse:
     state until its next report.  One that did (it has reported its start, or nobody knows that it was ever down) keeps
     its state: it may have nothing new to report.
 *   An effect that is not listed in `checker.effects` may do anything: while it is possible, no server is fit.
-*   A host is *starved* from its `starved` to its `recovered`: its processes do not get the processor when they need it.
-    A server is late there through no fault of its own, so it is not fit.
+*   A sure effect is *verified* if its fault's start was answered with evidence.  Only such effects explain an outage.
 
 A set of hosts is an `int` here, with the bit of `Effects.down` for each host.
 """
@@ -34,11 +33,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from checker.effects import Effects
+from checker.excuses import Starvation
 from checker.history import Op
 from checker.servers import FOR_EVER
-from checker.starvation import Starvation
-from checker.vocabulary import End, FaultOp, GroupOp, Healed, Phase, Recovered, Started, Starved, Stopped
+from checker.vocabulary import End, FaultOp, GroupOp, Healed, Phase, Recovered, RunOp, Started, Starved, Stopped
 
 STOPS_MAX = 100
 """Maximum number of stops that are kept of those that no fault explains."""
@@ -57,6 +55,8 @@ class InForce:
         self.sure = 0
         self.surely = False
         """It is surely in force (with whatever effects)."""
+        self.shown = False
+        """The `ok` of its start had evidence."""
         self.target = 0
         """Its effects if the last invoke succeeds."""
         self.saved: tuple[int, int, bool] | None = None
@@ -75,6 +75,7 @@ class InForce:
         if outcome != "invoke":
             self.saved = None
         if outcome == "ok":
+            self.shown = value.shown if value.step == "start" else self.shown
             self.possible, self.sure, self.surely = self.target, self.target & ~self.healed, value.step != "stop"
             return value.step == "stop"
         if outcome == "fail":
@@ -104,26 +105,32 @@ class InForce:
 class Conditions:
     """Feed it every op of controller, nemesis and hosts but `state` and `stored`, in order and with typed values."""
 
-    def __init__(self, effects: Effects) -> None:
-        self.effects = effects
+    def __init__(self, run: RunOp) -> None:
+        self.effects = effects = run.effects
         self.phase: str | None = None
         self.possible = 0
         """The effects that may be in force."""
         self.sure = 0
         """The effects that are surely in force."""
+        self.verified = 0
+        """Those of them whose faults were verified."""
+        self.events = 0
+        """Counts the ops that may have changed something: all but the nemesis's `invoke` and `fail`."""
         self.under_way: set[str] = set()
         """Faults with an `invoke` that has no answer yet."""
-        self.starvation = Starvation(effects.down)
+        self.starvation = Starvation(effects.down, run.detection_ns)
         self.running: dict[str, bool | None] = dict.fromkeys(effects.hosts)
         """None: nothing is known of the server yet."""
+        self.unheard = effects.downs
+        """The hosts whose servers were neither started nor stopped yet, as far as anybody knows."""
         self.stopped = 0
         """The hosts whose servers do not run."""
         self.unfit = 0
         """The hosts whose servers may be kept from work."""
         self.gone = 0
-        """The hosts whose servers are surely paused, or do not run and are not being started again."""
-        self.situation = 0
-        """Who is gone and which links are hit, in one number.  Its lowest bits are free for a set of hosts."""
+        """The hosts whose servers are surely paused, or do not run."""
+        self.crashed = 0
+        """The hosts whose servers do not run, although no fault may have stopped them."""
         self.stateless = 0
         """The hosts whose servers have no known state after the last op."""
         self.stopped_at: dict[str, int] = {}
@@ -138,8 +145,6 @@ class Conditions:
         """The time, in ns, of the run's `end`."""
         self.stopped_by_themselves: list[tuple[str, int]] = []
         """Host and op of the first stops that no fault explains."""
-        self._starved_op: dict[str, int] = {}
-        """The greatest index of each host's `starved` so far.  These have no `host_time` that keeps them in order."""
         self._heals: list[Op] = []
         """The `healed` reports that may have happened after the last `invoke`."""
         self._faults: dict[str, InForce] = {}
@@ -153,7 +158,6 @@ class Conditions:
             return value.step != "arm" and self._fault(op, value)  # a fault that waits takes nothing from anybody
         if type(value) is Phase:
             self.phase = value.phase
-            self.starvation.phase(value.phase)
         elif type(value) is End:
             self.ended = op.time
         elif type(value) is not GroupOp:
@@ -162,13 +166,14 @@ class Conditions:
         return False
 
     def _fault(self, op: Op, value: FaultOp) -> bool:
-        name, possible, sure = value.fault, self.possible, self.sure
+        name, possible, sure, verified = value.fault, self.possible, self.sure, self.verified
         if op.time > self.last_step:  # noqa: PLR1730 - twice as fast as max
             self.last_step = op.time
         if op.type == "invoke":
             self.under_way.add(name)
         else:
             self.under_way.discard(name)
+            self.events += op.type != "fail"
         fault = self._faults.get(name)
         if fault is None:
             fault = self._faults[name] = InForce(op.f, value.hosts)
@@ -178,7 +183,7 @@ class Conditions:
             self._heal_again(op, name, fault)
         self._faults_now = None
         self._add_up()
-        if possible == self.possible and sure == self.sure:
+        if possible == self.possible and sure == self.sure and verified == self.verified:
             return False
         if op.type == "ok" and value.step == "stop" and (back := possible & ~self.possible & self.effects.downs):
             self._run(back, True)  # that is verified, whether or not they report it
@@ -196,6 +201,7 @@ class Conditions:
 
     def _report(self, op: Op, host: str, value: Any) -> None:
         down = self.effects.down[host]
+        self.events += type(value) is not Starved and type(value) is not Recovered
         if type(value) is Started:
             self.stateless = down
             self._run(down, True)
@@ -214,24 +220,26 @@ class Conditions:
                 if value.faults is None or name in value.faults:
                     fault.undone(self.effects.about(host))
         elif type(value) is Starved:
-            self.starvation.begin(host, op.time)
-            self._starved_op[host] = max(op.index, self._starved_op.get(host, 0))
-        elif type(value) is Recovered and op.index > self._starved_op.get(host, 0):
-            self.starvation.end(host, op.time, value.longest_ns)
+            self.starvation.begin(host, op)
+        elif type(value) is Recovered:
+            self.starvation.end(host, op)
         self._add_up()
         self._conclude()
 
     def _run(self, hosts: int, runs: bool) -> None:
+        self.unheard &= ~hosts
         self.stopped = self.stopped & ~hosts if runs else self.stopped | hosts
         for host in self.effects.hosts_down(hosts):
             self.running[host] = runs
 
     def _add_up(self) -> None:
-        possible = sure = 0
+        possible = sure = verified = 0
         for fault in self._faults.values():
             possible |= fault.possible
             sure |= fault.sure
-        self.possible, self.sure = possible, sure
+            if fault.shown:
+                verified |= fault.sure
+        self.possible, self.sure, self.verified = possible, sure, verified
 
     def _conclude(self) -> None:
         """Works out what the effects mean for the servers."""
@@ -239,10 +247,9 @@ class Conditions:
         if killed := sure & effects.downs & ~self.stopped:
             self._run(killed, False)
         self.stateless |= self.stopped
-        self.unfit = effects.unfit(possible) | self.starvation.now
-        self.gone = effects.paused(sure) | self.stopped & (sure | ~possible)
-        links = (sure & effects.links) << effects.unknown_from | possible & effects.links
-        self.situation = links | self.gone << len(effects.hosts)
+        self.unfit = effects.unfit(possible)
+        self.gone = effects.paused(sure) | self.stopped
+        self.crashed = self.stopped & ~(possible | possible >> effects.first["disk"])
 
     def stopped_by(self, hosts: int) -> int:
         """The time, in ns, by which those of these servers had surely stopped that are down by their own word alone."""

@@ -40,6 +40,7 @@ from checker.vocabulary import (
     Started,
     Starved,
     State,
+    StatusAnswer,
     Stopped,
     ValueProblem,
 )
@@ -88,6 +89,8 @@ def typed(op: Op, run: RunOp | None) -> bool:
     if kind is None:
         if not isinstance(process, int) and (server is None or f not in FOR_REPORTS):
             check_unknown(op)
+        if f == "status" and run is not None and server is not None:
+            _check_status(op, run)
         return False
     if kind is not FaultOp and op.type != "info":
         raise ValueProblem(f"{f!r} is a plain report, whose type is 'info', not {op.type!r}")
@@ -105,6 +108,15 @@ def typed(op: Op, run: RunOp | None) -> bool:
         _check(process, value, run)
     op.value = value
     return True
+
+
+def _check_status(op: Op, run: RunOp) -> None:
+    if op.type != "info":
+        raise ValueProblem(f"'status' is a plain report, whose type is 'info', not {op.type!r}")
+    try:
+        _check_group(msgspec.convert(op.value, StatusAnswer).group, run)
+    except msgspec.ValidationError as error:
+        raise ValueProblem(f"the value of 'status' is not right: {error}") from None
 
 
 def _check(process: Process, value: Any, run: RunOp) -> None:

@@ -24,38 +24,39 @@ class Electorate:
         self.quorums = run.quorums()
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
-        self._majorities: dict[int, frozenset[str] | None] = {}
+        self._majorities: dict[tuple[int, int, int, int], frozenset[str] | None] = {}
 
-    def majority(self, conditions: Conditions, fit: int) -> frozenset[str] | None:
-        """The majority that has to have a leader, or None.
+    def majority(self, possible: int, sure: int, gone: int, fit: int) -> frozenset[str] | None:
+        """The majority that has to have a leader under these effects, or None.
 
-        They are a quorum of voters, all fit, every pair hears each other both ways, and every other voter is down,
-        paused, or cut from all of them in both directions.  There is at most one such set, since two quorums meet.
+        They are a quorum of voters, all fit, every pair hears each other both ways, and every other voter is gone, or
+        cut from all of them in both directions.  There is at most one such set, since two quorums meet.
         """
-        situation = conditions.situation | fit
+        links = self.effects.links
+        situation = (possible & links, sure & links, gone, fit)
         if situation not in self._majorities:
             if len(self._majorities) > REMEMBERED_MAX:
                 self._majorities.clear()
-            self._majorities[situation] = self._find_majority(conditions, fit)
+            self._majorities[situation] = self._find_majority(possible, sure, gone, fit)
         return self._majorities[situation]
 
-    def _find_majority(self, conditions: Conditions, fit: int) -> frozenset[str] | None:
+    def _find_majority(self, possible: int, sure: int, gone: int, fit: int) -> frozenset[str] | None:
         if self._quorum(self.voters & fit) is None:
             return None
-        if not conditions.possible & self.effects.links:
-            return None if self.voters & ~(conditions.gone | fit) else self._quorum(self.voters & fit)
-        _, cut = self.effects.apart(conditions.sure)
-        for group in _groups(self.voters & ~conditions.gone, cut):
+        if not possible & self.effects.links:
+            return None if self.voters & ~(gone | fit) else self._quorum(self.voters & fit)
+        _, cut = self.effects.apart(sure)
+        for group in _groups(self.voters & ~gone, cut):
             if not group & ~fit and (hosts := self._quorum(group)) is not None:
-                apart, _ = self.effects.apart(conditions.possible, degraded=True)
+                apart, _ = self.effects.apart(possible, degraded=True)
                 return None if any(apart[self.effects.place[host]] & group for host in hosts) else hosts
         return None
 
-    def may_have_quorum(self, conditions: Conditions, host: str) -> bool:
-        """Whether the voters that may still be talking with `host`, itself included, hold a quorum."""
-        effects, silent = self.effects, conditions.gone
-        if conditions.sure & effects.links:
-            apart, _ = effects.apart(conditions.sure)
+    def may_have_quorum(self, sure: int, silent: int, host: str) -> bool:
+        """Whether `host` holds a quorum with the voters that are neither `silent` nor cut from it by these effects."""
+        effects = self.effects
+        if sure & effects.links:
+            apart, _ = effects.apart(sure)
             silent |= apart[effects.place[host]]
         return self._quorum(self.voters & (~silent | effects.down[host])) is not None
 

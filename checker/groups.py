@@ -41,16 +41,20 @@ class GroupVerdict(msgspec.Struct):
     """The judged promises that it broke."""
     epochs: int
     longest_without_leader_s: float
+    """The longest wait that was judged."""
+    longest_leaderless_s: float
+    """The longest real time without a leader."""
 
 
 def lines(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, GroupVerdict]:
     """By group; empty for a run with one that has no name."""
     return {
         group: GroupVerdict(
-            combine(result.valid for result in results.values() if result.judged),
+            combine(result.valid for result in results.values() if result.decides),
             [result.name for result in results.values() if result.judged and result.valid is False],
             results["unique-leader"].stats["epochs"],
             results["convergence"].stats["longest_without_leader_s"],
+            results["convergence"].stats["longest_leaderless_s"],
         )
         for group, results in by_group.items()
         if group is not None
@@ -72,6 +76,7 @@ def in_one(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, Res
 def merged(promise: str, results: Mapping[str, Result]) -> Result:
     """`results`: of this promise, by group."""
     judged = {group: result for group, result in results.items() if result.judged}
+    judged = {group: result for group, result in judged.items() if result.decides} or judged
     kept = [
         msgspec.structs.replace(violation, message=f"{violation.message} (group {group})", group=group)
         for group, result in results.items()
@@ -112,6 +117,9 @@ def _stats(stats: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for one in stats:
         for name, number in one.items():
+            if isinstance(number, dict):
+                found[name] = _stats([found.get(name, {}), number])
+                continue
             greatest = name.startswith(("longest", "bound"))
             found[name] = max(found.get(name, 0), number) if greatest else found.get(name, 0) + number
     return {name: round(number, 3) if isinstance(number, float) else number for name, number in found.items()}

@@ -79,6 +79,8 @@ class Routing:
         """By their voters: groups with the same members share what was worked out."""
         self._common: list[Op] = []
         """In a run with groups: the ops that concern them all, for a group that is made later."""
+        self.written: str | None = None
+        """The group that clients write to: the last that was made before the first phase."""
         self.phase: str | None = None
         """The phase of the run that the file has reached."""
         self.waiting: list[Op] = []
@@ -166,7 +168,7 @@ class Routing:
             self._begin(op.value)
         else:
             if type(op.value) is GroupOp:
-                self._add_group(op.value.group)
+                self._add_group(op.value.group, op.time)
                 return
             if type(op.value) is Phase:
                 self.phase = op.value.phase
@@ -180,15 +182,17 @@ class Routing:
         self.durability = next(promise for promise in promises if isinstance(promise, Durability))
         self.judging[None] = Judging(world, promises if run.groups is None else [self.durability])
         for group in run.groups or ():
-            self._add_group(group)
+            self._add_group(group, 0)
 
-    def _add_group(self, group: str) -> None:
-        """It is judged from the beginning of the run."""
+    def _add_group(self, group: str, created: int) -> None:
+        """It is judged from the beginning of the run; its account of time begins at `created`, in ns."""
+        if self.phase is None:
+            self.written = group
         assert self.run is not None
         assert self.world is not None
         assert self._usual is not None
         self._usual.groups[group] = group
-        world = Availability(self.run.of_group(group), self.knowledge_ends)
+        world = Availability(self.run.of_group(group), self.knowledge_ends, created)
         world.electorate = self._electorates.setdefault(world.electorate.voters, world.electorate)
         promises = [promise(world) for promise in PROMISES if promise is not Durability]
         judging = self.judging[group] = Judging(world, promises)

@@ -8,23 +8,54 @@ from checker.availability import Availability
 from checker.counted import counted
 from checker.history import History
 from checker.names import LIVENESS, ORDER, REPORTED
-from checker.promises.base import Result, Valid, seconds
+from checker.promises.base import Reason, Result, Valid, seconds
 from checker.vacuity import Happened
 from checker.vocabulary import FOR_REPORTS
 
 
 def sentence(
-    valid: Valid, results: Mapping[str, Result], unjudged: Sequence[str], reasons: Sequence[str], happened: Happened
+    valid: Valid, results: Mapping[str, Result], unjudged: Sequence[str], reasons: Sequence[Reason], happened: Happened
 ) -> str:
-    """The verdict in one sentence.  `unjudged`: the promises that the system does not report enough for."""
+    """The verdict in one line.  `unjudged`: the promises that the system does not claim, or report enough for."""
+    seen = _broken_unclaimed(results)
     if valid is False:
-        return _invalid([result for result in results.values() if result.judged and result.valid is False])
-    if valid == "unknown":
+        head = _invalid([result for result in results.values() if result.judged and result.valid is False])
+    elif valid == "unknown":
         more = f" (and {counted(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
-        return f"Unknown: {reasons[0]}{more}."
-    return f"Valid: {_held(results)}, under {counted(sum(happened.verified.values()), 'verified fault')} of " + (
-        f"{counted(len(happened.verified), 'kind')}{_unjudged(unjudged)}."
-    )
+        head = f"Unknown: {reasons[0].message}{more}."
+    else:
+        faults = f"{counted(sum(happened.verified.values()), 'verified fault')} of "
+        label = "What it claims held" if seen else "Valid"
+        head = (
+            f"{label}: {_held(results)}, under {faults}{counted(len(happened.verified), 'kind')}{_unjudged(unjudged)}."
+        )
+    untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
+    parts = [head, _leaderless(results["convergence"]), untested and f"Not tested: {untested}."]
+    if seen:
+        first = seen[0].violations[0]
+        broken = f"{_listed([result.name for result in seen])} broke, which the system does not claim: {first.message}."
+        parts = [f"Valid only in part: {broken}", *parts] if valid is True else [*parts, f"Also, {broken}"]
+    return " ".join(filter(None, parts))
+
+
+def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
+    """The promises that were seen broken and are not judged.
+
+    A system that does not claim `evidence` shows none, and one that does not claim `convergence` may report no
+    followers.  Neither is broken by that alone.
+    """
+    times = results["convergence"].stats
+    had_leaders = times.get("longest_leaderless_s", 0) <= times.get("bound_s", 0)
+    ignored = ("evidence", "convergence") if had_leaders else ("evidence",)
+    return [r for r in results.values() if not r.judged and r.valid is False and r.name not in ignored]
+
+
+def _leaderless(convergence: Result) -> str:
+    if not convergence.stats:
+        return ""
+    real = f"Longest time without a leader: {convergence.stats['longest_leaderless_s']} s"
+    judged = f"; longest judged wait: {convergence.stats['longest_without_leader_s']} s" if convergence.judged else ""
+    return f"{real}{judged}."
 
 
 def _held(results: Mapping[str, Result]) -> str:
@@ -33,16 +64,16 @@ def _held(results: Mapping[str, Result]) -> str:
     if results["unique-leader"].judged:
         shown.append(f"{counted(results['unique-leader'].stats['epochs'], 'epoch')} had one leader each")
     if results["convergence"].judged:
-        waits = results["convergence"].stats
-        shown.append(
-            f"every healthy majority had a leader within {waits['bound_s']} s (the longest wait was "
-            f"{waits['longest_without_leader_s']} s)"
-        )
+        shown.append(f"every healthy majority had a leader within {results['convergence'].stats['bound_s']} s")
     if results["durability"].judged:
         shown.append(f"none of {counted(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
-    if len(shown) < 2:
-        return "".join(shown) or "no promise was broken"
-    return f"{', '.join(shown[:-1])}{',' if len(shown) > 2 else ''} and {shown[-1]}"
+    return _listed(shown) or "no claimed promise was broken"
+
+
+def _listed(parts: Sequence[str]) -> str:
+    if len(parts) < 2:
+        return "".join(parts)
+    return f"{', '.join(parts[:-1])}{',' if len(parts) > 2 else ''} and {parts[-1]}"
 
 
 def _unjudged(unjudged: Sequence[str]) -> str:

@@ -40,7 +40,7 @@ from checker.availability import Availability
 from checker.counted import counted
 from checker.history import History, Op, Process
 from checker.names import LIVENESS
-from checker.promises.base import Reason, Result, Violation
+from checker.promises.base import Reason, Result, Violation, withdrawn
 from checker.servers import FOR_EVER
 from checker.vocabulary import BOUND_MAX_S, End, FaultOp, RunOp
 
@@ -156,12 +156,6 @@ def missing(
     if lines or late:
         by_host = dict.fromkeys(run.ensemble, Reason(reasons[-1].code, "ops are missing or late"))
     return by_host, reasons
-
-
-def withdrawn(violation: Violation, cause: Reason) -> Reason:
-    """The reason that takes the place of a violation which `cause` puts in doubt."""
-    message = f"not held against it, since {cause.message}: {violation.message}"
-    return Reason(cause.code, message, tuple(violation.servers))
 
 
 def withdraw(

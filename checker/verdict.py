@@ -13,12 +13,15 @@ from typing import Any
 
 import msgspec
 
-from checker import groups, summary, systems, vacuity
+from checker import groups, summary, systems, vacuity, witnesses
+from checker.account import Suspect
 from checker.decoding import Decoding
 from checker.groups import combine
 from checker.history import History, HistoryError, Op, read
 from checker.names import PromiseNames
 from checker.promises.base import Reason, Result, Valid, Violation, seconds
+from checker.promises.convergence import Convergence
+from checker.promises.stepping_down import SteppingDown
 from checker.reported_errors import ReportedError
 from checker.routing import Routing
 from checker.vocabulary import ValueProblem
@@ -96,6 +99,20 @@ def check(path: str | Path) -> Verdict:
     return conclude(routing, history, history)
 
 
+def _consult_witnesses(routing: Routing, ops: Iterable[Op]) -> None:
+    suspects: dict[str | None, list[tuple[Suspect, int]]] = {
+        group: [
+            (suspect, promise.bound_ns)
+            for promise in judging.promises
+            if isinstance(promise, Convergence | SteppingDown)
+            for suspect in promise.close()
+        ]
+        for group, judging in routing.judging.items()
+    }
+    if any(suspects.values()):
+        witnesses.consult(ops, suspects, routing.written)
+
+
 def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict:
     """The verdict on the ops that `routing` was fed.
 
@@ -108,6 +125,8 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
     routing.drain()
     if routing.durability is not None and routing.durability.lost():
         routing.durability.find_proofs(again)
+    if run.complete_reports is False:
+        _consult_witnesses(routing, again)
     world.lines_missing = history.missing
     holes, reasons = vacuity.missing(run, happened.end, history.missing, routing.order.late, routing.unreadable)
     hindered = vacuity.hindered(run, happened.end)
@@ -122,7 +141,7 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
     if run.groups is not None:
         results = groups.in_one(by_group)
     reasons += vacuity.too_little(results, happened, routing.worlds)
-    judged = [result for result in results.values() if result.judged]
+    judged = [result for result in results.values() if result.decides]
     several = systems.of(run)
     systems.name_in(judged, several)
     reasons += [
@@ -134,7 +153,7 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"
-    sentence = summary.sentence(valid, results, run.unjudged, [reason.message for reason in reasons], happened)
+    sentence = summary.sentence(valid, results, run.unjudged, reasons, happened)
     return Verdict(
         valid,
         " ".join(filter(None, [sentence, routing.complaints.summary()])),

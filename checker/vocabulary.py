@@ -23,6 +23,11 @@ BOUND_MAX_S = 10**9
 Bound = Annotated[float, msgspec.Meta(ge=0, le=BOUND_MAX_S)]
 """Seconds, at most 30 years: beyond that the nanoseconds of a violation leave 64 bits."""
 
+BOOT_S = 15.0
+"""The bound for booting in a history that states none."""
+DETECTION_S = 1.0
+"""The detection time in a history that states none, and has no settings to derive it from."""
+
 NO_HOSTS = ("controller", "nemesis")
 """Names of processes that are not hosts."""
 
@@ -65,6 +70,10 @@ class Bounds(msgspec.Struct):
 
     convergence_s: Bound | None = None
     stepping_down_s: Bound | None = None
+    boot_s: Bound | None = None
+    """From a server's start to its first report."""
+    detection_s: Bound | None = None
+    """The shortest silence that can trip the system's failure detector."""
 
 
 class RunOp(msgspec.Struct, dict=True):
@@ -83,7 +92,21 @@ class RunOp(msgspec.Struct, dict=True):
     """Promises, by their names of today, that the system does not report enough for."""
     lease_s: Bound | None = None
     """The run gives a host up when it has heard nothing of it for two leases."""
+    complete_reports: bool | None = None
+    """False: a server may change its state without a report, so an accusation needs a second witness."""
+    reports_from: str | None = None
+    """The patterns or the log layout that the reports come from, in words."""
     schema: int = SCHEMA
+
+    @property
+    def boot_ns(self) -> int:
+        return round((BOOT_S if self.bounds.boot_s is None else self.bounds.boot_s) * 1e9)
+
+    @property
+    def detection_ns(self) -> int:
+        if self.bounds.detection_s is not None:
+            return round(self.bounds.detection_s * 1e9)
+        return self.settings.sync_limit * self.settings.tick_ms * 1_000_000 or round(DETECTION_S * 1e9)
 
     @property
     def voters(self) -> list[str]:
@@ -197,6 +220,15 @@ class State(msgspec.Struct, gc=False, kw_only=True):
         return self.role == "LEADING" and self.established is None and self.phase not in ("election", "discovery")
 
 
+class StatusAnswer(msgspec.Struct):
+    """f `status`: what a server answered when the controller asked it.  A second witness, and no report."""
+
+    role: Role
+    leader: int | None = None
+    epoch: Count | None = None
+    group: str | None = None
+
+
 class Started(msgspec.Struct):
     """f `started`: the server's process runs."""
 
@@ -232,7 +264,8 @@ class Healed(msgspec.Struct):
 class Starved(msgspec.Struct):
     """f `starved`: from now on the host's processes do not get the processor when they need it."""
 
-    late_ns: Count | None = None
+    late_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)] | None = None
+    stood_still: bool | None = None
 
 
 class Recovered(msgspec.Struct):
@@ -279,6 +312,6 @@ class End(msgspec.Struct):
 EVERY: tuple[type, ...] = (Phase, End, State, Started, Stopped, OnDisk, Healed, Starved, Recovered, FaultOp)
 """The types of the values of all ops but `run` and those of clients."""
 
-FOR_REPORTS = frozenset({"toggle", "complaint", "unreadable"})
-"""Reports that no promise takes: the toggles of a flapping link, what a server says is wrong, and lines that could not
-be used (`checker.vacuity` counts them)."""
+FOR_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status"})
+"""Ops of hosts that are not sorted: the toggles of a flapping link, what a server says is wrong, lines that could not
+be used (`checker.vacuity` counts them), and the answers of `checker.witnesses`."""

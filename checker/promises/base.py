@@ -11,6 +11,8 @@ from checker.names import CODES, Severity
 
 Valid = bool | Literal["unknown"]
 
+NOT_TESTED = "not-tested"
+
 VIOLATIONS_MAX = 100
 """Maximum number of violations kept for a promise; the others are counted.  A broken system may break it thousands of
 times."""
@@ -72,6 +74,21 @@ class Result(msgspec.Struct):
     def reasons(self) -> list[str]:
         """The messages of `unknown`."""
         return [reason.message for reason in self.unknown]
+
+    @property
+    def decides(self) -> bool:
+        """Whether it has a part in the verdict.  That a promise was not tested has none, except for `convergence`."""
+        merely_untested = not self.tested and all(reason.code == NOT_TESTED for reason in self.unknown)
+        return self.judged and (not merely_untested or self.name == "convergence")
+
+    @property
+    def status(self) -> str:
+        """One of "valid", "invalid", "unknown", "not tested", "reported" (measured only), and "not judged"."""
+        if not self.judged:
+            return "reported" if self.stats else "not judged"
+        if not self.tested and not self.decides:
+            return "not tested"
+        return "valid" if self.valid is True else "invalid" if self.valid is False else "unknown"
 
     @property
     def violation_count(self) -> int:
@@ -141,10 +158,21 @@ class Violations:
             violation.numbers = {name: number for name, number in numbers.items() if number is not None}
             self.kept.append(violation)
 
-    def result(self, stats: dict[str, Any], reasons: list[Reason] | None = None) -> Result:
-        """Invalid with any violation, else unknown with any reason, else valid."""
+    def result(self, stats: dict[str, Any], reasons: list[Reason] | None = None, untested: str = "") -> Result:
+        """Invalid with any violation, else unknown with any reason, else valid.
+
+        `untested`: why the run never put the promise to the test; empty if it did.
+        """
+        reasons = [*(reasons or []), *([Reason(NOT_TESTED, untested)] if untested and not self.count else [])]
         valid: Valid = False if self.count else "unknown" if reasons else True
-        return Result(self.promise, valid, self.kept, self.count - len(self.kept), reasons or [], stats)
+        tested = bool(self.count or not untested)
+        return Result(self.promise, valid, self.kept, self.count - len(self.kept), reasons, stats, tested=tested)
+
+
+def withdrawn(violation: Violation, cause: Reason) -> Reason:
+    """The reason that takes the place of a violation which `cause` puts in doubt."""
+    message = f"not held against it, since {cause.message}: {violation.message}"
+    return Reason(cause.code, message, tuple(violation.servers))
 
 
 def unreported(promise: str, reason: str) -> Result:

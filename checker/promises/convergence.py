@@ -9,8 +9,11 @@ epoch, as far as they say.  As long as M has to have a leader, it is never witho
     converged:             |====================|             |============|
     without:       |<-- a->|                    |<---- b ---->|                  a <= bound and b <= bound
 
-A *window* is the time in which one M has to have a leader without a break.  A window that ended before its bound, and
-without convergence, proves nothing and is counted as `short`.
+A *window* is the time in which one M has to have a leader without a break.  A step of the nemesis that fails is no
+break.  A window that ended before its bound, and without convergence, tests nothing and is counted as `short`.
+
+The time in which a member's host was starved is not held against M (`checker.excuses`), nor is the time that a second
+witness contradicts (`checker.witnesses`).  That M is not accused does not acquit it: `checker.account` does that.
 
 Clock errors: a window begins at `Availability.settled`.  M *may have converged* while possibly current states of its
 members (`Spell`) make it so.  A stretch without a leader is a part of the window in which it never may have, so no
@@ -44,10 +47,13 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final, NamedTuple
 
+from checker.account import FAILED_STEP_MAX_NS, SPANS_MAX, Account, Suspect, overlaps
 from checker.availability import Availability
+from checker.excuses import Excuse
 from checker.history import Op
-from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds
-from checker.servers import FOR_EVER, Servers
+from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
+from checker.servers import FOR_EVER, Servers, Serves, agree
+from checker.spells import Spell
 from checker.vocabulary import EVERY, RunOp
 
 ACTS: Final = ("majority", "everyone")
@@ -97,6 +103,44 @@ class Window:
         self.ever = False
         """Whether it may have converged at some time."""
         self.accused = False
+        self.failed_steps: list[Excuse] = []
+        self.events = -1
+        """`Availability.events` when an `invoke` closed it; it goes on if that step fails."""
+
+
+class Leaderless(Suspect):
+    """A time in which a majority never may have converged, and that is longer than the bound."""
+
+    def __init__(self, window: Window, until: int) -> None:
+        super().__init__(window.majority, window.without_since, until, window.failed_steps)
+        self.first_op = window.without_op
+        self.ops: list[int] = []
+        self.faults: list[dict[str, Any]] = []
+        self.ended = ""
+        """What ended it, in words."""
+        self.why = ""
+        """What the members were doing, in words."""
+        self.spells: dict[str, list[Spell]] = {}
+        """Whom each member reported to serve, and when; only where witnesses are consulted."""
+
+    def contradicted_by_status(self, answer: Op) -> bool:
+        role, serves = answer.value["role"], (answer.value.get("leader"), answer.value.get("epoch"))
+        return role in ("LEADING", "FOLLOWING") and not any(
+            spell.leads is (role == "LEADING") and _same_leader(serves, spell.serves)
+            for spell in self._spells(str(answer.process), answer.earliest, answer.latest)
+        )
+
+    def contradicted_by_write(self, server: str, invoked: int, acknowledged: int) -> bool:
+        leaders = [spell for host in self.hosts for spell in self._spells(host, invoked, acknowledged) if spell.leads]
+        own = self._spells(server, invoked, acknowledged)
+        return not any(agree(spell.serves, lead.serves) for spell in own for lead in leaders)
+
+    def _spells(self, host: str, since: int, until: int) -> list[Spell]:
+        return [spell for spell in self.spells[host] if spell.since <= until and spell.until >= since]
+
+
+def _same_leader(one: Serves, other: Serves) -> bool:
+    return all(a is None or b is None or a == b for a, b in zip(one, other, strict=True))
 
 
 class Convergence:
@@ -107,7 +151,10 @@ class Convergence:
     def __init__(self, world: Availability) -> None:
         self.world = world
         self.bound_ns = bound_ns(world.run)
-        self.violations = Violations(self.name)
+        self.account = Account(world, self.bound_ns)
+        self.suspects: list[Leaderless] = []
+        self.more = 0
+        """Suspects beyond those that are kept."""
         self.window: Window | None = None
         self.closed: deque[Window] = deque()
         """Windows that are over and not judged yet."""
@@ -126,6 +173,7 @@ class Convergence:
 
     def feed(self, op: Op) -> None:
         world = self.world
+        self.account.feed(op)
         if self.shown and op.type == "invoke" and op.value.step == "start":
             self.shown.discard(str(world.conditions.phase))
         if op.time - (op.time_error or 0) < world.now:
@@ -134,8 +182,12 @@ class Convergence:
             if self.window is not None and len(self.window.pictures) < VIOLATIONS_MAX:
                 self.window.pictures.append(Picture(op.time, *world.before))
             world.before = None
-        if self.window is not None and op.f != "state" and world.overtakes_a_stop(op, self.window.opened):
-            self._close(op.earliest, op.index)
+        if (
+            self.window is not None
+            and (op.f != "state" or op is world.joined)
+            and world.overtakes_a_stop(op, self.window.opened)
+        ):
+            self._close(op)
             self._majority = None
         if self._majority is not world.majority:
             self._open_or_close(op)
@@ -151,7 +203,7 @@ class Convergence:
         if self._leaders_revision != world.leaders_revision:
             before, opened = self._converged, self._leaders_revision < 0
             self._leaders_revision = world.leaders_revision
-            self._converged = world.leader_of(window.majority) is not None
+            self._converged = self.account.converged
             if self._converged:
                 world.picture_due = FOR_EVER
             elif before or opened:
@@ -171,31 +223,46 @@ class Convergence:
         if world.now - op.earliest > SETTLED_NS:
             self.blurred = op.index
             return
-        behind_its_kill = op.f == "state" and not world.running[host] and op.value.role in ("LEADING", "FOLLOWING")
-        if op.f == "state" and not behind_its_kill:
+        if op.f == "state" and op is not world.joined:
             return
         earliest = world.earliest(op)
         for window in reversed(self.closed):
             if window.closed_heard <= earliest:
                 break
-            if earliest >= window.closed:
-                continue
-            if host in window.majority if behind_its_kill else world.interrupts(op, window.majority):
+            if earliest < window.closed and world.interrupts(op, window.majority):
                 window.closed, window.closed_op = earliest, op.index
 
     def _open_or_close(self, op: Op) -> None:
         self._majority = majority = self.world.majority
         if self.window is not None and self.window.majority != majority:
-            self._close(op.earliest, op.index)
+            self._close(op)
         if self.window is None and majority is not None:
-            self.window = Window(majority, self.world.settled(op, majority), op.index)
-            self.windows += 1
+            start = self.world.settled(op, majority)
+            self.window = self._reopened(op, majority, start) or Window(majority, start, op.index)
+            self.windows += not self.window.failed_steps
             self._leaders_revision = -1
 
-    def _close(self, now: int, op_index: int | None) -> None:
-        assert self.window is not None
-        self.window.closed, self.window.closed_op, self.window.closed_heard = now, op_index, self.world.now
-        self.closed.append(self.window)
+    def _reopened(self, op: Op, majority: frozenset[str], start: int) -> Window | None:
+        """The last window, if only steps of the nemesis that failed have interrupted it."""
+        if op.type != "fail" or not self.closed:
+            return None
+        window = self.closed[-1]
+        if window.majority != majority or window.events != self.world.events:
+            return None
+        if self.world.now - window.closed > FAILED_STEP_MAX_NS or len(window.failed_steps) >= SPANS_MAX:
+            return None
+        window.failed_steps.append(Excuse(window.closed, start, False))
+        window.closed = window.closed_heard = FOR_EVER
+        return self.closed.pop()
+
+    def _close(self, op: Op | None) -> None:
+        """`op`: the one that closes the window; None if the history ends."""
+        world, window = self.world, self.window
+        assert window is not None
+        window.closed, window.closed_op = (world.end, None) if op is None else (op.earliest, op.index)
+        window.closed_heard = world.now
+        window.events = world.events if op is not None and op.type == "invoke" else -1
+        self.closed.append(window)
         self.window = None
         self.world.picture_due = FOR_EVER
         if len(self.closed) > WINDOWS_MAX:
@@ -234,36 +301,28 @@ class Convergence:
             self.short += 1
 
     def _judge(self, window: Window, now: int, op_index: int | None, ended: str) -> None:
-        """Reports the stretch without a leader that lasted until `now`, if it is longer than the bound."""
-        if now <= window.without_since:
+        """Keeps the stretch without a leader that lasted until `now`, if it is longer than the bound."""
+        world = self.world
+        until = min(now, world.knowledge_ends)
+        if until - window.without_since <= self.longest_ns:
             return
-        until = min(now, self.world.knowledge_ends)
-        lasted = until - window.without_since
-        self.longest_ns = max(self.longest_ns, lasted)
-        if lasted <= self.bound_ns:
+        suspect = Leaderless(window, until)
+        waited_ns = max((wait.waited_ns for wait in suspect.waits(world, self.bound_ns)), default=0)
+        if waited_ns <= self.bound_ns:
+            self.longest_ns = max(self.longest_ns, waited_ns)
             return
         window.accused = True
-        members = sorted(window.majority, key=self.world.run.sid)
-        servers, faults = self._picture(window)
-        message = (
-            f"{', '.join(members)} had no common leader for {seconds(lasted)} s ({ended if until == now else ENDED}; "
-            f"bound {seconds(self.bound_ns)} s; from op {window.without_op}): {_why(servers, members, faults)}"
-        )
-        ops = [window.without_op] + [servers.state_ops[h] for h in members if h in servers.state_ops]
-        if op_index is not None:
-            ops.append(op_index)
-        since = window.without_since
-        self.violations.add(
-            "no-leader",
-            message,
-            ops,
-            members,
-            faults,
-            since + self.bound_ns,
-            (since, until),
-            duration_s=seconds(lasted),
-            bound_s=seconds(self.bound_ns),
-        )
+        if len(self.suspects) >= SPANS_MAX:
+            self.more += 1
+            return
+        members = sorted(window.majority, key=world.run.sid)
+        servers, suspect.faults = self._picture(window)
+        suspect.ended, suspect.why = ended if until == now else ENDED, _why(servers, members, suspect.faults)
+        suspect.ops = [window.without_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
+        suspect.ops += [] if op_index is None else [op_index]
+        if world.run.complete_reports is False:
+            suspect.spells = {host: list(world.spells.kept[host]) for host in members}
+        self.suspects.append(suspect)
 
     def _picture(self, window: Window) -> tuple[Servers, list[dict[str, Any]]]:
         """The world in the stretch that began last, or as near to it as there is a picture."""
@@ -272,34 +331,81 @@ class Convergence:
             return picture.servers, picture.faults
         return self.world.picture(), self.world.faults_now()
 
-    def finish(self) -> Result:
+    @property
+    def violations(self) -> Violations:
+        """As far as the ops that are judged so far show them."""
+        violations = Violations(self.name)
+        for suspect in self.suspects:
+            members = sorted(suspect.hosts, key=self.world.run.sid)
+            for wait in suspect.waits(self.world, self.bound_ns):
+                if wait.overdue_at is not None:
+                    ended = suspect.ended if wait.until == suspect.until else "and longer"
+                    message = (
+                        f"{', '.join(members)} had no common leader for {seconds(wait.until - wait.since)} s ({ended}; "
+                        f"{wait.terms(self.bound_ns)}; from op {suspect.first_op}): {suspect.why}"
+                    )
+                    span, numbers = (wait.since, wait.until), wait.numbers(self.bound_ns)
+                    violations.add(
+                        "no-leader", message, suspect.ops, members, suspect.faults, wait.overdue_at, span, **numbers
+                    )
+        violations.count += self.more if violations.kept else 0
+        return violations
+
+    def close(self) -> list[Leaderless]:
+        """Judges what is left, since the history is at its end.  Returns the suspects, for the witnesses."""
         if self.window is not None:
-            self._close(self.world.end, None)
+            self._close(None)
         while self.closed:
             self._conclude(self.closed.popleft())
-        reasons = [f"in phase {act!r} {who} was seen with an established leader while it had to have one"
-                   + self._starved_in(act)
-                   for act, who in zip(ACTS, ("no majority", "no ensemble with all voters fit"), strict=True)
-                   if act not in self.shown]  # fmt: skip
+        self.account.close(self.world.end)
+        return self.suspects
+
+    def finish(self) -> Result:
+        self.close()
+        violations, account = self.violations, self.account
+        waits = [wait.waited_ns for suspect in self.suspects for wait in suspect.waits(self.world, self.bound_ns)]
         stats = {
             "bound_s": seconds(self.bound_ns),
             "windows": self.windows,
             "proving": self.proving,
             "short": self.short,
-            "longest_without_leader_s": seconds(self.longest_ns),
+            "longest_without_leader_s": seconds(max([self.longest_ns, *waits])),
+            "longest_leaderless_s": seconds(account.longest_leaderless_ns),
+            "account_s": {state: seconds(total_ns) for state, total_ns in account.totals_ns.items()},
         }
+        reasons = [*self._doubts(), *account.boot_reasons()]
+        for act, who in zip(ACTS, ("no majority", "no ensemble with all voters fit"), strict=True):
+            if act not in self.shown:
+                message = f"in phase {act!r} {who} was seen with an established leader while it had to have one"
+                reasons.append(Reason("no-recovery", message))
         if self.blurred is not None:
-            reasons.append(
-                f"op {self.blurred} may tell of a time more than {seconds(SETTLED_NS)} s before ops that precede it, "
-                "when the leaders of that time had been judged"
-            )
-            reasons += [f"not held against it, therefore: {violation.message}" for violation in self.violations.kept]
-            self.violations = Violations(self.name)
-        return self.violations.result(stats, [Reason("no-recovery", reason) for reason in reasons])
+            message = f"op {self.blurred} may be more than {seconds(SETTLED_NS)} s older than ops that precede it"
+            reasons.append(cause := Reason("clock-error", message))
+            reasons += [withdrawn(violation, cause) for violation in violations.kept]
+            violations = Violations(self.name)
+        untested = "" if self.proving or self.suspects else "no healthy majority lasted until it had a leader"
+        return violations.result(stats, reasons, untested)
 
-    def _starved_in(self, act: str) -> str:
-        hosts = self.world.conditions.starvation.within(act)
-        return f" ({', '.join(hosts)} did not get the processor then)" if hosts else ""
+    def _doubts(self) -> list[Reason]:
+        """Why the long stretches that no violation covers are not acquitted either."""
+        world, bound_ns, stretches = self.world, self.bound_ns, self.account.stretches
+        cleared = [s for s in self.suspects if all(wait.overdue_at is None for wait in s.waits(world, bound_ns))]
+        reasons = [s.contradiction(world, f"by their reports, {_named(s.hosts)} had no common leader") for s in cleared]
+        suspected = [
+            (suspect.since, suspect.until) for suspect in self.suspects if suspect.witness or suspect not in cleared
+        ]
+        reasons += [
+            stretch.doubt(world, bound_ns, f"{_named(stretch.hosts)} had no common leader")
+            for stretch in stretches
+            if not overlaps(stretch, suspected)
+        ]
+        if self.more or len(stretches) > SPANS_MAX:
+            reasons.append(Reason("too-many", f"only the first {SPANS_MAX} long stretches were judged"))
+        return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]
+
+
+def _named(hosts: frozenset[str]) -> str:
+    return ", ".join(sorted(hosts))
 
 
 def _why(servers: Servers, members: list[str], faults: list[dict[str, Any]]) -> str:

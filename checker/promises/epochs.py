@@ -8,6 +8,9 @@ order of one server's own reports (`state` and `started`), over all its restarts
 *   current epoch: never less than it was;
 *   current epoch <= accepted epoch, in each report that has both.
 
+A server's disk and its reports are one record: at a start, an epoch of the last `stored` counts as reported if it is
+the greater one.
+
 After a fall the lower epoch counts, so that one loss is one violation.  A report that leaves an epoch out (null) says
 nothing about it.  Only reports of one server are compared, in that server's own order, so no clock error matters.
 Memory: four numbers a server.
@@ -18,7 +21,7 @@ from __future__ import annotations
 from checker.availability import Availability
 from checker.history import Op, Process
 from checker.promises.base import EVERY_STATE, Reason, Result, Violations
-from checker.vocabulary import Started, State
+from checker.vocabulary import OnDisk, Started, State
 
 NONE_YET = -(1 << 62)
 
@@ -33,17 +36,25 @@ class Reported:
 
 class Epochs:
     name = "epochs"
-    takes: tuple[type, ...] = (State, Started)
+    takes: tuple[type, ...] = (State, Started, OnDisk)
     states = EVERY_STATE
 
     def __init__(self, world: Availability) -> None:
         self.world = world
         self.violations = Violations(self.name)
         self.last: dict[Process, Reported] = {}
+        self.on_disk: dict[Process, Op] = {}
+        """By server, the last `stored` since its last start."""
         self.reports = 0
 
     def feed(self, op: Op) -> None:
         value = op.value
+        if type(value) is not State:
+            if type(value) is OnDisk:
+                self.on_disk[op.process] = op
+                return
+            if op.process in self.on_disk:
+                self._load(self.on_disk.pop(op.process))
         accepted: int | None = value.accepted_epoch
         current: int | None = value.current_epoch
         if accepted is None and current is None:
@@ -75,6 +86,14 @@ class Epochs:
                     current_epoch=current,
                     accepted_epoch=accepted,
                 )
+
+    def _load(self, stored: Op) -> None:
+        last = self.last.setdefault(stored.process, Reported())
+        accepted, current = stored.value.accepted_epoch, stored.value.current_epoch
+        if accepted is not None and accepted > last.accepted:
+            last.accepted, last.accepted_op = accepted, stored.index
+        if current is not None and current > last.current:
+            last.current, last.current_op = current, stored.index
 
     def _fell(self, op: Op, host: Process, which: str, highest: int, at: int, epoch: int) -> None:
         message = f"{host}'s {which} epoch fell from {highest} (op {at}) to {epoch} (op {op.index})"

@@ -99,7 +99,8 @@ class LeaderHistory:
         reasons = []
         if self.leaders and not self.judged:
             reasons.append(Reason("not-reported", "no leader showed its own (current epoch, last zxid)"))
-        return self.violations.result({"leaders_judged": len(self.judged)}, reasons)
+        untested = "" if self.leaders else "no established leader showed its epoch acks"
+        return self.violations.result({"leaders_judged": len(self.judged)}, reasons, untested)
 
 
 def _pair(shown: Any) -> tuple[int, int] | None:

@@ -1,12 +1,14 @@
 """Promise `stepping-down`: a leader that lost its quorum stops leading within its bound.
 
 The rule.  An established leader has *lost its quorum* while the voters that may still be talking with it, and itself,
-hold no quorum.  A voter surely does not talk with it if it is surely down or paused, or surely cut from it in at least
-one direction.  One direction is enough: a follower that does not hear the leader's pings goes away, and a leader that
-does not hear the follower's answers gives it up.
+hold no quorum.  A voter surely does not talk with it if it is down, boots, is surely paused, or is surely cut from it
+in at least one direction.  One direction is enough: a follower that does not hear the leader's pings goes away, and a
+leader that does not hear the follower's answers gives it up.
 
 The clock of the promise runs while the leader is fit: a paused leader cannot step down, and our clock must not measure
 one whose own is slow.  It starts again when the leader resumes, since the leader first has to read what had arrived.
+Excuses and second witnesses count as they do for `convergence` (`checker.account`).  The promise is tested by a loss
+that lasts until the leader steps down, or until the bound.
 
 The bound is the run's `bounds.stepping_down_s`.  In a history that does not state it (version 0.1) it is
 
@@ -26,13 +28,12 @@ Memory: one entry a host, and the losses that seem longer than the bound.
 
 from __future__ import annotations
 
+from checker.account import FAILED_STEP_MAX_NS, SPANS_MAX, Stretch, Suspect
 from checker.availability import Availability
+from checker.excuses import Excuse
 from checker.history import Op
-from checker.promises.base import OF_THE_WORLD, Reason, Result, Violations, seconds
+from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds
 from checker.vocabulary import EVERY, RunOp
-
-LOSSES_MAX = 1000
-"""Maximum number of losses that are kept of those longer than the bound; the others are counted."""
 
 
 def bound_ns(run: RunOp) -> int:
@@ -43,25 +44,33 @@ def bound_ns(run: RunOp) -> int:
     return ticks * settings.tick_ms * 1_000_000 + 1_000_000_000
 
 
-class Loss:
+class Loss(Suspect):
     """The time in which one leader leads without a quorum."""
 
     def __init__(self, world: Availability, host: str, op: Op) -> None:
+        super().__init__(frozenset([host]), world.settled(op, (host,)), world.knowledge_ends, [])
         state = world.states[host]
-        self.since = world.settled(op, (host,))
+        self.host = host
+        self.epoch = state.epoch if state is not None else None
         self.op = op.index
         """The index of the op that took the quorum."""
         self.state_op = world.state_ops[host]
         """The index of the report that it leads."""
-        self.epoch = state.epoch if state is not None else None
         self.faults = world.faults_now()
-        self.host = host
-        self.until = world.knowledge_ends
-        """The run time, in ns, at which it may have been over."""
         self.until_ops: list[int] = []
         """The index of the op that ended it, if one did."""
-        self.heard = world.now
-        """The run time, in ns, that the history had reached when it ended."""
+        self.stretch = Stretch(self.hosts, world.now)
+        """The same time without regard to the clocks' errors."""
+        self.interrupted = (-1, -1)
+        """`Availability.events` and the leader's last report when an `invoke` ended it; it goes on if that step fails."""
+
+    def contradicted_by_status(self, answer: Op) -> bool:
+        return bool(answer.value["role"] != "LEADING")
+
+    def contradict(self, witness: Op, since: int, until: int, bound_ns: int) -> None:
+        """A leader that has stepped down cannot come back without a quorum, so nothing after the witness counts."""
+        self.witness = self.witness or witness
+        self.contradictions = [min([*self.contradictions, Excuse(since, self.until, True)])]
 
 
 class SteppingDown:
@@ -75,46 +84,90 @@ class SteppingDown:
         self.too_long: list[Loss] = []
         self.more = 0
         self.lost: dict[str, Loss] = {}
+        self.losses = 0
+        self.answered = 0
+        """Losses that ended because the leader stepped down."""
+        self.longest_ns = 0
+        self._ended: dict[str, Loss] = {}
+        """The last loss of each leader that is over."""
+        self._in_doubt: dict[str, Stretch] = {}
+        """Leaders without a quorum that a fault may keep from work, although none is verified to."""
+        self._long_in_doubt: list[Stretch] = []
         self._leading: list[str] = []
         self._revision = -1
-        self.losses = 0
-        self.longest_ns = 0
 
     def feed(self, op: Op) -> None:
         world = self.world
         if self.too_long:
             self._look_back(op)
-        leading = world.leading
-        if not self.lost and (not leading or (leading is self._leading and world.revision == self._revision)):
+        leading, idle = world.leading, not (self.lost or self._in_doubt)
+        if idle and (not leading or (leading is self._leading and world.revision == self._revision)):
             return
         self._leading, self._revision = leading, world.revision
-        if not self.lost and world.majority is not None and world.majority.issuperset(leading):
+        if idle and world.majority is not None and world.majority.issuperset(leading):
             return
-        lost = [host for host in leading if world.fit(host) and not world.may_have_quorum(host)]
-        if not (lost or self.lost):
+        alone = [host for host in leading if not world.may_have_quorum(host)]
+        if idle and not alone:
             return
+        lost = [host for host in alone if world.fit(host)]
         for host in list(self.lost):
             if host not in lost or world.overtakes_a_stop(op, self.lost[host].since):
-                self._judge(self.lost.pop(host), op.earliest, [op.index])
+                self._end(self.lost.pop(host), op)
         for host in lost:
             if host not in self.lost:
-                self.losses += 1
-                self.lost[host] = Loss(world, host, op)
+                self.lost[host] = self._resumed(op, host) or Loss(world, host, op)
+                self.losses += not self.lost[host].failed_steps
+        if self._in_doubt or len(lost) < len(alone):
+            hit = world.effects.hosts_down(world.effects.unfit(world.conditions.verified))
+            self._time_doubts([host for host in alone if host not in lost and host not in hit], world.now)
 
-    def _judge(self, loss: Loss, until: int, ops: list[int]) -> None:
-        loss.until, loss.until_ops, loss.heard = min(until, loss.until), ops, self.world.now
-        lasted = loss.until - loss.since
-        if lasted > self.bound_ns and len(self.too_long) < LOSSES_MAX:
+    def _end(self, loss: Loss, op: Op) -> None:
+        world, host = self.world, loss.host
+        self.answered += op.process == host and op.f == "state"
+        loss.interrupted = (world.events, world.state_ops[host]) if op.type == "invoke" else (-1, -1)
+        self._ended[host] = loss
+        self._judge(loss, op.earliest, [op.index], world.now)
+
+    def _resumed(self, op: Op, host: str) -> Loss | None:
+        """The leader's last loss, if only steps of the nemesis that failed have interrupted it."""
+        world, loss = self.world, self._ended.pop(host, None)
+        if loss is None or op.type != "fail" or loss.interrupted != (world.events, world.state_ops[host]):
+            return None
+        if world.now - loss.until > FAILED_STEP_MAX_NS or len(loss.failed_steps) >= SPANS_MAX:
+            return None
+        loss.failed_steps.append(Excuse(loss.until, world.settled(op, (host,)), False))
+        loss.stretch.pending.append(Excuse(loss.stretch.until, world.now, False))
+        loss.until = world.knowledge_ends
+        self.too_long = [other for other in self.too_long if other is not loss]
+        return loss
+
+    def _time_doubts(self, hosts: list[str], now: int) -> None:
+        for host in [host for host in self._in_doubt if host not in hosts]:
+            stretch = self._in_doubt.pop(host)
+            stretch.until, stretch.in_doubt = now, True
+            if now - stretch.since > self.bound_ns and len(self._long_in_doubt) < SPANS_MAX:
+                self._long_in_doubt.append(stretch)
+        for host in hosts:
+            self._in_doubt.setdefault(host, Stretch(frozenset([host]), now))
+
+    def _judge(self, loss: Loss, until: int, ops: list[int], now: int) -> None:
+        loss.until, loss.until_ops, loss.stretch.until = min(until, loss.until), ops, now
+        if max(loss.until - loss.since, now - loss.stretch.since) <= self.bound_ns:
+            if loss.until - loss.since > self.longest_ns:
+                self.longest_ns = max(self.longest_ns, self._waited_ns(loss))
+        elif len(self.too_long) < SPANS_MAX:
             self.too_long.append(loss)
         else:
-            self.more += lasted > self.bound_ns
-            self.longest_ns = max(self.longest_ns, lasted)
+            self.more += 1
+
+    def _waited_ns(self, loss: Loss) -> int:
+        return max((wait.waited_ns for wait in loss.waits(self.world, self.bound_ns)), default=0)
 
     def _look_back(self, op: Op) -> None:
         """Shortens the losses that `op` may have ended, though it is sorted behind their end."""
         earliest = self.world.earliest(op)
         for loss in reversed(self.too_long):
-            if loss.heard <= earliest:
+            if loss.stretch.until <= earliest:
                 break
             steps_down = op.process == loss.host and op.f == "state" and not op.value.established
             if earliest < loss.until and (steps_down or self.world.interrupts(op, (loss.host,))):
@@ -123,36 +176,51 @@ class SteppingDown:
     @property
     def violations(self) -> Violations:
         """As far as the ops so far show them."""
-        found = Violations(self.name)
+        violations = Violations(self.name)
         for loss in self.too_long:
-            if loss.until - loss.since > self.bound_ns:
-                message = (
-                    f"{loss.host} led epoch {loss.epoch} without a quorum for {seconds(loss.until - loss.since)} s "
-                    f"(bound {seconds(self.bound_ns)} s; from op {loss.op})"
-                )
-                ops = [loss.state_op, loss.op, *loss.until_ops]
-                found.add(
-                    "stale-leader",
-                    message,
-                    ops,
-                    [loss.host],
-                    loss.faults,
-                    loss.since + self.bound_ns,
-                    (loss.since, loss.until),
-                    epoch=loss.epoch,
-                    duration_s=seconds(loss.until - loss.since),
-                    bound_s=seconds(self.bound_ns),
-                )
-        found.count += self.more if found.kept else 0
-        return found
+            for wait in loss.waits(self.world, self.bound_ns):
+                if wait.overdue_at is not None:
+                    message = (
+                        f"{loss.host} led epoch {loss.epoch} without a quorum for {seconds(wait.until - wait.since)} s "
+                        f"({wait.terms(self.bound_ns)}; from op {loss.op})"
+                    )
+                    ops, span = [loss.state_op, loss.op, *loss.until_ops], (wait.since, wait.until)
+                    numbers = {"epoch": loss.epoch, **wait.numbers(self.bound_ns)}
+                    violations.add(
+                        "stale-leader", message, ops, [loss.host], loss.faults, wait.overdue_at, span, **numbers
+                    )
+        violations.count += self.more if violations.kept else 0
+        return violations
+
+    def close(self) -> list[Loss]:
+        """Judges what is left, since the history is at its end.  Returns the suspects, for the witnesses."""
+        for host in list(self.lost):
+            self._judge(self.lost.pop(host), self.world.end, [], self.world.end)
+        self._time_doubts([], self.world.end)
+        return [loss for loss in self.too_long if self._waited_ns(loss) > self.bound_ns]
 
     def finish(self) -> Result:
-        for loss in self.lost.values():
-            self._judge(loss, self.world.end, [])
+        self.close()
+        longest_ns = max([self.longest_ns, *(self._waited_ns(loss) for loss in self.too_long)])
         stats = {
             "bound_s": seconds(self.bound_ns),
             "leaders_without_quorum": self.losses,
-            "longest_s": seconds(max([self.longest_ns, *(loss.until - loss.since for loss in self.too_long)])),
+            "longest_s": seconds(longest_ns),
         }
-        reasons = [Reason("too-many", f"only the first {LOSSES_MAX} late leaders were judged")] if self.more else []
-        return self.violations.result(stats, reasons)
+        tested = self.answered or longest_ns > self.bound_ns
+        untested = "" if tested else "no leader was without a quorum until it stepped down, or until the bound"
+        return self.violations.result(stats, self._doubts(), untested)
+
+    def _doubts(self) -> list[Reason]:
+        """Why the long losses that are no violation are not acquitted either."""
+        world, what = self.world, "{} led without a quorum"
+        reasons = [
+            loss.contradiction(world, "by its reports, " + what.format(loss.host))
+            or loss.stretch.doubt(world, self.bound_ns, what.format(loss.host))
+            for loss in self.too_long
+            if self._waited_ns(loss) <= self.bound_ns
+        ]
+        reasons += [stretch.doubt(world, self.bound_ns, what.format(*stretch.hosts)) for stretch in self._long_in_doubt]
+        if self.more:
+            reasons.append(Reason("too-many", f"only the first {SPANS_MAX} late leaders were judged"))
+        return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]

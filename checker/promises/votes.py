@@ -12,9 +12,11 @@ nothing.)  A server that grants one epoch to two makes two leaders possible, lon
     (5, n3) -> (5, nobody)    broken: it vanished
     (5, n3) -> (4, n2)        broken: it vanished, with its epoch
 
-What a server says and what its disk holds are compared each with itself: a vote may be on the disk before the server
-says so, and after a later one was said to be there.  A report without `granted` says nothing.  After a violation the
-later vote counts, so that one loss is one violation.
+A server's disk and its reports are one record.  While it runs, their order is uncertain: a vote may be on the disk
+before the server reports it, and a disk may be read late.  So each is compared with the last of its own kind, and with
+the last of the other kind only for an epoch that was granted twice.  At a start, the later of the two stands for both.
+
+A report without `granted` says nothing.  After a violation only the new vote counts, so that one loss is one violation.
 
 Only reports of one server are compared, in that server's own order, so no clock error matters.  Memory: two votes a
 server.
@@ -25,12 +27,20 @@ from __future__ import annotations
 from checker.availability import Availability
 from checker.history import Op, Process
 from checker.promises.base import OF_MEMORY, Result, Violations, unreported
-from checker.vocabulary import Granted, OnDisk, RunOp, State
+from checker.vocabulary import Granted, OnDisk, RunOp, Started, State
 
 
 def keeps(before: Granted, after: Granted) -> bool:
     """Whether a server that gave the vote `before` may know `after` for its last one."""
     return after.epoch > before.epoch or (after.epoch == before.epoch and before.to in ("nobody", after.to))
+
+
+def _granted_twice(one: Granted, other: Granted) -> bool:
+    return one.epoch == other.epoch and one.to != other.to and "nobody" not in (one.to, other.to)
+
+
+def _recency(report: Op) -> tuple[int, bool]:
+    return report.value.granted.epoch, report.value.granted.to != "nobody"
 
 
 def in_words(vote: Granted, run: RunOp) -> str:
@@ -39,7 +49,7 @@ def in_words(vote: Granted, run: RunOp) -> str:
 
 class Votes:
     name = "votes"
-    takes: tuple[type, ...] = (State, OnDisk)
+    takes: tuple[type, ...] = (State, OnDisk, Started)
     states = OF_MEMORY
 
     def __init__(self, world: Availability) -> None:
@@ -52,24 +62,35 @@ class Votes:
         self.given = 0
 
     def feed(self, op: Op) -> None:
-        value = op.value
+        value, host = op.value, op.process
+        if type(value) is Started:
+            known = [last for last in (self.said.get(host), self.on_disk.get(host)) if last is not None]
+            if known:
+                self.said[host] = self.on_disk[host] = max(known, key=_recency)
+            return
         vote = value.granted
         if vote is None:
             return
-        host, reports = op.process, self.on_disk if type(value) is OnDisk else self.said
-        last = reports.get(host)
-        reports[host] = op
-        before = vote if last is None else last.value.granted
-        if last is None or vote != before:
+        same, other = (self.on_disk, self.said) if type(value) is OnDisk else (self.said, self.on_disk)
+        last, beside = same.get(host), other.get(host)
+        same[host] = op
+        if last is None or vote != last.value.granted:
             self.given += vote.to != "nobody"
-            if last is not None and not keeps(before, vote):
-                self._lost(op, before, last.index, vote)
+        if last is not None and not keeps(last.value.granted, vote):
+            self._lost(last, op)
+            other.pop(host, None)
+        elif beside is not None and _granted_twice(beside.value.granted, vote):
+            self._lost(other.pop(host), op)
 
-    def _lost(self, op: Op, before: Granted, at: int, vote: Granted) -> None:
-        run, host = self.world.run, str(op.process)
-        whose = f"{host}'s disk says that it" if type(op.value) is OnDisk else host
-        message = f"{whose} granted {in_words(before, run)} (op {at}), and then {in_words(vote, run)} (op {op.index})"
-        code = "double-vote" if vote.epoch == before.epoch and vote.to != "nobody" else "vote-forgotten"
+    def _lost(self, first: Op, op: Op) -> None:
+        run, host, at = self.world.run, str(op.process), first.index
+        before, vote = first.value.granted, op.value.granted
+        where = ["on its disk, " if type(report.value) is OnDisk else "" for report in (first, op)]
+        message = (
+            f"{host} granted {in_words(before, run)} ({where[0]}op {at}), "
+            f"and then {in_words(vote, run)} ({where[1]}op {op.index})"
+        )
+        code = "double-vote" if _granted_twice(before, vote) else "vote-forgotten"
         self.violations.add(code, message, [at, op.index], [host], self.world.faults_now(), op.time, epoch=before.epoch)
 
     def finish(self) -> Result:

@@ -39,6 +39,7 @@ MODULES = (
     *(f"node.agent.{name}" for name in ("four_letter_words", "links", "storage", "traffic")),
     *(f"checker.{name}" for name in ("availability", "conversion", "effects", "judging", "quorums", "routing")),
     *(f"checker.{name}" for name in ("conditions", "electorate", "history.ordering", "servers", "silence", "spells")),
+    *(f"checker.{name}" for name in ("account", "excuses")),
     *(f"checker.promises.{name}" for name in ("convergence", "durability", "epochs", "evidence", "leadership")),
     *(
         f"checker.promises.{name}"

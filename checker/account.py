@@ -1,0 +1,312 @@
+"""The account of time: what state a group was in at each instant, and whether that explains its time without a leader.
+
+The model.  Each instant, by the `time` of the ops, is exactly one of these:
+
+==============  ========================================================================================================
+`led`           the healthy majority has converged; where there is none, the group has a leader all the same
+`waiting`       the healthy majority has not converged
+`faulted`       verified faults, and servers that boot, leave no majority that could converge
+`excused`       as `waiting`, while a member's host is starved; or a step of the nemesis has no answer yet
+`unobserved`    verified faults leave a majority, but another fault is in doubt, or servers crashed with no fault
+==============  ========================================================================================================
+
+A *stretch* is an unbroken time that is neither `led` nor `faulted`.  It also ends when a verified fault changes the
+majority's members, or a server that we stopped rejoins it.  Nothing else ends it:
+
+    state      led | waiting | excused | waiting | unobserved | faulted | waiting | led
+    stretch        |<---------------------------------------->|         |<------->|
+
+The account acquits; it never accuses.  A stretch that is longer than the bound, and that excuses do not explain, makes
+the run unknown.  The promises accuse, and only with what is certain whatever the clocks' errors (`Suspect`).
+
+The account also measures the real time without a leader, whatever its cause.  Verdicts, reports, `failover` and
+campaigns all take it from here.
+
+Memory: the stretches that are longer than the bound, at most 1,000.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from checker.availability import Availability
+from checker.excuses import Excuse, Wait, waits
+from checker.history import Op
+from checker.promises.base import Reason, seconds
+from checker.servers import FOR_EVER
+from checker.vocabulary import FaultOp, Stopped
+
+LED: Final = "led"
+WAITING: Final = "waiting"
+FAULTED: Final = "faulted"
+EXCUSED: Final = "excused"
+UNOBSERVED: Final = "unobserved"
+
+SPANS_MAX: Final = 1000
+"""Maximum number of stretches, of suspects, and of failed steps within one of them, that are kept."""
+
+FAILED_STEP_MAX_NS: Final = 60_000_000_000
+"""A step of the nemesis that fails within this time only stops the clock."""
+
+
+class Stretch:
+    """A time in which these hosts had to answer, by the `time` of the ops, in nanoseconds of the run."""
+
+    def __init__(self, hosts: frozenset[str], since: int) -> None:
+        self.hosts = hosts
+        self.since = since
+        self.until = FOR_EVER
+        self.pending: list[Excuse] = []
+        """The times in which a step of the nemesis had no answer yet."""
+        self.crashed: list[str] = []
+        """The servers that were down in it with no fault."""
+        self.in_doubt = False
+        """A fault that nobody verified may have caused a part of it."""
+
+    def doubt(self, world: Availability, bound_ns: int, what: str) -> Reason | None:
+        """Why the stretch cannot count as within the bound; None if it can.  `what` begins the message."""
+        since, until = self.since, min(self.until, world.knowledge_ends)
+        length_ns, starvation = until - since, world.conditions.starvation
+        if length_ns <= bound_ns:
+            return None
+        excuses = [*starvation.lost(self.hosts, since, until), *self.pending]
+        waited_ns = sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
+        if length_ns - waited_ns <= bound_ns and (
+            waited_ns <= bound_ns + min(2 * world.error_ns, bound_ns)
+            or (length_ns <= 3 * bound_ns and starvation.stalled(self.hosts, since, until))
+        ):
+            return None
+        code, why, servers = self._cause(world, since, until)
+        times = f"for {seconds(length_ns)} s from {seconds(since)} s on (bound {seconds(bound_ns)} s)"
+        return Reason(code, f"{what} {times}, but {why}", tuple(servers))
+
+    def _cause(self, world: Availability, since: int, until: int) -> tuple[str, str, list[str]]:
+        hosts, excuses = sorted(self.hosts), world.conditions.starvation.excuses
+        starved = [h for h in hosts if any(e.since < until and e.until > since for e in excuses([h], since, until, 0))]
+        if self.crashed:
+            return "crashed", f"{', '.join(self.crashed)} had stopped with no fault", self.crashed
+        if self.in_doubt:
+            return "in-doubt", "a fault was not verified, or a server had not reported yet", hosts
+        if starved:
+            return "starved", f"{', '.join(starved)} did not get the processor then", starved
+        if self.pending:
+            return "in-doubt", "the hosts were slow to verify a fault", hosts
+        return "clock-error", "the hosts' clocks are too uncertain to tell", hosts
+
+
+class Suspect:
+    """A time in which these hosts surely had to answer and reported no answer, in nanoseconds of the run."""
+
+    def __init__(self, hosts: frozenset[str], since: int, until: int, failed_steps: list[Excuse]) -> None:
+        self.hosts = hosts
+        self.since = since
+        self.until = until
+        self.failed_steps = failed_steps
+        self.contradictions: list[Excuse] = []
+        """The times in which a second witness contradicts the reports (`checker.witnesses`)."""
+        self.witness: Op | None = None
+        """The first op that does."""
+
+    def waits(self, world: Availability, bound_ns: int) -> list[Wait]:
+        """The parts of it that are held against the servers."""
+        starved = world.conditions.starvation.excuses(self.hosts, self.since, self.until, world.error_ns)
+        return waits(self.since, self.until, [*starved, *self.failed_steps, *self.contradictions], bound_ns)
+
+    def contradicted_by_status(self, answer: Op) -> bool:
+        """Whether this `status` of one of its hosts, from within its time, contradicts that host's reports."""
+        return False
+
+    def contradicted_by_write(self, server: str, invoked: int, acknowledged: int) -> bool:
+        """Whether this write through one of its hosts, from within its time, contradicts that host's reports."""
+        return False
+
+    def contradict(self, witness: Op, since: int, until: int, bound_ns: int) -> None:
+        """Takes the time of a witness out.  Those within a bound of each other are joined, so that few are kept."""
+        self.witness = self.witness or witness
+        if self.contradictions and -bound_ns <= since - self.contradictions[-1].until <= bound_ns:
+            last = self.contradictions.pop()
+            since, until = min(since, last.since), max(until, last.until)
+        self.contradictions.append(Excuse(since, until, True))
+
+    def contradiction(self, world: Availability, what: str) -> Reason | None:
+        """The reason that takes the place of a violation, if a witness spoke.  `what` begins the message."""
+        witness = self.witness
+        if witness is None:
+            return None
+        host = witness.server or str(witness.process)
+        proof = f"{host}'s status disagrees" if witness.f == "status" else f"a write through {host} succeeded"
+        advice = world.run.reports_from or "how its log is read"
+        times = f"for {seconds(self.until - self.since)} s from {seconds(self.since)} s on"
+        return Reason("contradicted", f"{what} {times}, but {proof} (op {witness.index}); check {advice}", (host,))
+
+
+class Account:
+    """Feed it each op after the world has taken it, then `close` it.
+
+    `bound_ns`: stretches that are no longer are not kept.  `record`: keep every time without a leader in `outages`.
+    """
+
+    def __init__(self, world: Availability, bound_ns: int = FOR_EVER, record: bool = False) -> None:
+        self.world = world
+        self.state: str | None = None
+        """None before the first start, and once the run has begun to stop its servers: that time is ours."""
+        self.totals_ns = dict.fromkeys((LED, WAITING, FAULTED, EXCUSED, UNOBSERVED), 0)
+        self.converged = False
+        """Whether the healthy majority has converged."""
+        self.leaderless_since: int | None = None
+        """The run time, in ns, since which the group has had no leader; None while it has one."""
+        self.longest_leaderless_ns = 0
+        self.outages: list[tuple[int, int]] = []
+        """The times without a leader that are over, in ns of the run."""
+        self.stretches: list[Stretch] = []
+        """Those that are over, and were longer than the bound."""
+        self.slow_boots: dict[str, int] = {}
+        """The longest boot, in ns, of each server that exceeded the bound for it."""
+        self._bound_ns = bound_ns
+        self._record = record
+        self._began: int | None = None
+        self._closed = False
+        self._state_since = 0
+        self._stretch: Stretch | None = None
+        self._pending = False
+        self._members: frozenset[str] | None = None
+        """The majority that verified faults left when the clock last started."""
+        self._revision = self._leaders_revision = -1
+        self._booting = self._heard_of = 0  # sets of hosts, as in `Conditions`
+        self._boot_since: dict[str, int] = {}
+        self._boot_ns: dict[str, int] = {}
+
+    def feed(self, op: Op) -> None:
+        world = self.world
+        kind = type(op.value)
+        changed = world.revision != self._revision or kind is FaultOp
+        if not changed and world.leaders_revision == self._leaders_revision:
+            return
+        self._revision, self._leaders_revision = world.revision, world.leaders_revision
+        majority = world.majority
+        self.converged = majority is not None and world.leader_of(majority) is not None
+        now = world.now if world.now > world.created else world.created
+        if kind is Stopped and world.conditions.phase == "end":
+            self.close(now)
+        if self._closed or (self._began is None and not self._begin(now)):
+            return
+        if changed:
+            self._time_boots(now)
+            if world.verified_majority != self._members and (op.type == "ok" or kind is Stopped or world.joined is op):
+                self._members = world.verified_majority
+                self._end_stretch(now)
+        has_leader = self.converged or world.has_leader()
+        if has_leader is not (self.leaderless_since is None):
+            self._count_leaderless(now, has_leader)
+        state = self._state(has_leader)
+        if changed or state != self.state:
+            self._enter(state, now)
+
+    def close(self, now: int) -> None:
+        """Ends the account at this run time, in ns.  Later calls change nothing."""
+        if not self._closed and self._began is not None:
+            now = max(now, self._state_since)
+            self._enter(None, now)
+            self._count_leaderless(now, True)
+            for host in self.world.effects.hosts_down(self._booting):
+                self._stop_boot_clock(host, now)
+        self._closed = True
+
+    def _begin(self, now: int) -> bool:
+        if (self.world.known | self.world.booting) & self.world.electorate.voters:
+            self._began = now
+        return self._began is not None
+
+    def _state(self, has_leader: bool) -> str:
+        world = self.world
+        if world.majority is not None:
+            if self.converged:
+                return LED
+            starved = world.conditions.starvation.now
+            return EXCUSED if starved and not world.majority.isdisjoint(world.effects.hosts_down(starved)) else WAITING
+        if has_leader:
+            return LED
+        if world.verified_majority is None:
+            return FAULTED
+        return EXCUSED if world.conditions.under_way else UNOBSERVED
+
+    def _enter(self, state: str | None, now: int) -> None:
+        world = self.world
+        if self.state is not None:
+            self.totals_ns[self.state] += now - self._state_since
+        if state in (None, LED, FAULTED):
+            self._end_stretch(now)
+        else:
+            hosts = world.majority or world.verified_majority or frozenset()
+            self._end_pending(now)
+            if self._stretch is None:
+                self._stretch = Stretch(hosts, now)
+            stretch = self._stretch
+            if hosts is not stretch.hosts:
+                stretch.hosts |= hosts
+            if world.crashed:
+                stretch.crashed = sorted({*stretch.crashed, *world.effects.hosts_down(world.crashed)})
+            stretch.in_doubt = stretch.in_doubt or state == UNOBSERVED
+            self._pending = state == EXCUSED and world.majority is None
+        self.state, self._state_since = state, now
+
+    def _end_pending(self, now: int) -> None:
+        if self._pending and self._stretch is not None and len(self._stretch.pending) < SPANS_MAX:
+            self._stretch.pending.append(Excuse(self._state_since, now, False))
+        self._pending = False
+
+    def _end_stretch(self, now: int) -> None:
+        stretch = self._stretch
+        if stretch is not None:
+            self._end_pending(now)
+            self._stretch, stretch.until = None, now
+            if now - stretch.since > self._bound_ns and len(self.stretches) <= SPANS_MAX:
+                self.stretches.append(stretch)
+
+    def _count_leaderless(self, now: int, has_leader: bool) -> None:
+        since = self.leaderless_since
+        self.leaderless_since = None if has_leader else now
+        if since is not None and now > since:
+            self.longest_leaderless_ns = max(self.longest_leaderless_ns, now - since)
+            if self._record:
+                self.outages.append((since, now))
+
+    def _time_boots(self, now: int) -> None:
+        """The clock of a boot runs while no verified fault keeps the server from work."""
+        world = self.world
+        effects, conditions = world.effects, world.conditions
+        if unannounced := world.known & ~self._heard_of & world.servers:  # it ran without a `started`
+            for host in effects.hosts_down(unannounced):
+                self._boot_since[host] = now if self._began is None else self._began
+                self._stop_boot_clock(host, now)
+        self._heard_of |= world.known | world.booting
+        booting = world.booting & world.servers
+        if booting and conditions.verified:
+            booting &= ~effects.unfit(conditions.verified)
+        for host in effects.hosts_down(booting ^ self._booting):
+            if booting & effects.down[host]:
+                self._boot_since[host] = now
+            else:
+                self._stop_boot_clock(host, now)
+        self._booting = booting
+        if self._boot_ns:
+            self._boot_ns = {host: ns for host, ns in self._boot_ns.items() if world.booting & effects.down[host]}
+
+    def _stop_boot_clock(self, host: str, now: int) -> None:
+        boot_ns = self._boot_ns[host] = self._boot_ns.get(host, 0) + now - self._boot_since[host]
+        if boot_ns > self.world.run.boot_ns:
+            self.slow_boots[host] = max(boot_ns, self.slow_boots.get(host, 0))
+
+    def boot_reasons(self) -> list[Reason]:
+        """One for each server that exceeded the bound for booting."""
+        bound = f"bound {seconds(self.world.run.boot_ns)} s"
+        return [
+            Reason("slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting a state ({bound})", (host,))
+            for host, boot_ns in sorted(self.slow_boots.items())
+        ]
+
+
+def overlaps(stretch: Stretch, spans: Iterable[tuple[int, int]]) -> bool:
+    """Whether the stretch shares some time with one of the spans, each of which is (since, until) in ns."""
+    return any(since < stretch.until and until > stretch.since for since, until in spans)
