@@ -12,6 +12,15 @@ from checker.promises.base import Reason, Result, Valid, seconds
 from checker.vacuity import Happened
 from checker.vocabulary import FOR_REPORTS
 
+LABELS = {"longest_without_leader_s": "longest wait", "longest_leaderless_s": "longest without a leader"}
+"""The figures of `convergence` whose keys do not say what they are.  The first key is older than the second."""
+
+
+def label(promise: str, figure: str) -> str:
+    """The words for a key of a promise's `Result.stats`, without its unit."""
+    plain = figure.removesuffix("_s").replace("_", " ")
+    return LABELS.get(figure, plain) if promise == "convergence" else plain
+
 
 def sentence(
     valid: Valid, results: Mapping[str, Result], unjudged: Sequence[str], reasons: Sequence[Reason], happened: Happened

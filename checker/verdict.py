@@ -54,6 +54,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return [reason.message for reason in self.unknown]
 
     @property
+    def account_s(self) -> dict[str, float]:
+        """The seconds in each state of the account of time (`checker.account`), added up over all groups."""
+        return next((dict(result.stats["account_s"]) for result in self.results if "account_s" in result.stats), {})
+
+    @property
     def violations(self) -> list[Violation]:
         """All violations of the judged promises, by time."""
         return sorted(

@@ -62,7 +62,7 @@ class Loss(Suspect):
         self.stretch = Stretch(self.hosts, world.now)
         """The same time without regard to the clocks' errors."""
         self.interrupted = (-1, -1)
-        """`Availability.events` and the leader's last report when an `invoke` ended it; it goes on if that step fails."""
+        """`Availability.events` and the leader's last report when an `invoke` ended it: that step may fail."""
 
     def contradicted_by_status(self, answer: Op) -> bool:
         return bool(answer.value["role"] != "LEADING")

@@ -13,15 +13,14 @@ import click
 
 from checker.counted import counted
 from checker.history import HistoryError
-from checker.promises.base import Result, Valid
+from checker.promises.base import Result
 from checker.reported_errors import ReportedError
+from checker.summary import label
 from checker.verdict import Verdict, check
 from harness.cli.options import RunPath
 from harness.results import exits, verdict_file
 from harness.results.extras import optional
 from harness.results.folder import is_campaign, meant
-
-WORDS: dict[Valid, str] = {True: "valid", False: "INVALID", "unknown": "unknown"}
 
 VIOLATIONS_SHOWN = 10
 
@@ -59,8 +58,10 @@ def render(verdict: Verdict) -> str:
     lines = [verdict.summary, ""]
     width = max(len(result.name) for result in verdict.results)
     for result in verdict.results:
-        word = WORDS[result.valid] if result.judged else "reported" if result.stats else "not judged"
-        lines.append(f"  {result.name:<{width}}  {word:<8}  {_stats(result)}".rstrip())
+        word = result.status.replace("invalid", "INVALID")
+        lines.append(f"  {result.name:<{width}}  {word:<10}  {_stats(result)}".rstrip())
+    if account := verdict.account_s:
+        lines += ["", "Time: " + ", ".join(f"{state} {length_s} s" for state, length_s in account.items() if length_s)]
     for result in verdict.results:
         if result.judged and result.valid is False:
             lines += ["", *_violations(result)]
@@ -81,8 +82,9 @@ def _complaint(one: ReportedError) -> str:
 
 def _stats(result: Result) -> str:
     shown = {name: value for name, value in result.stats.items() if not isinstance(value, list | dict)}
-    return ", ".join(f"{name.removesuffix('_s').replace('_', ' ')} {value}{' s' if name.endswith('_s') else ''}"
-                     for name, value in shown.items())  # fmt: skip
+    return ", ".join(
+        f"{label(result.name, name)} {value}{' s' if name.endswith('_s') else ''}" for name, value in shown.items()
+    )
 
 
 def _violations(result: Result) -> list[str]:
