@@ -27,6 +27,7 @@ from harness.plan.file import load as load_plan
 from harness.plan.hosts import host_spec
 from harness.plan.schema import Plan, host_names, system_of
 from harness.results import files, version
+from harness.results.extras import optional
 from harness.results.folder import RunFolder, check_name
 from harness.runs.failover import figures, page, schedules
 from harness.runs.failover.baseline import Baseline
@@ -204,9 +205,10 @@ class Measurement:
         try:
             text = msgspec.json.format(msgspec.json.encode(found), indent=1) + b"\n"
             files.put(self.folder / figures.FILE, text)
-            files.put(self.folder / PAGE, page.render(found).encode("utf-8", errors="replace"))
         except OSError as error:
             raise _no_room(self.folder, error) from None
+        with optional(f"{self.folder}: the report cannot be written"):
+            files.put(self.folder / PAGE, page.render(found).encode("utf-8", errors="replace"))
 
 
 def _no_room(folder: Path, error: OSError) -> HarnessError:
