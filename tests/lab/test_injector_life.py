@@ -119,7 +119,7 @@ def test_when_injector_and_guardian_are_killed_a_command_heals_the_host_and_ends
         hosts.sh("n1", "for how in STOP KILL; do pkill -$how -f '[i]njector.pyz serve'; done")  # so neither heals
         wait_for(lambda: "injector.pyz" not in hosts.sh("n1", OURS), "both have died of it")
         assert hosts.state("n1", pid) == "T"
-        assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "left": []}
+        assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "stuck": []}
         nothing_is_left(hosts)
         assert stranger.alive
         assert json.loads(hosts.sh("n1", HEAL)) is None, "there is nothing left to heal"
@@ -129,7 +129,7 @@ def test_an_injector_that_hangs_is_ended_and_what_it_left_is_healed() -> None:
     with ensemble(1) as hosts:
         pid = tormented(hosts)
         hosts.sh("n1", f"kill -STOP $(cat {DIRECTORY}/pid)")
-        assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "left": []}
+        assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "stuck": []}
         nothing_is_left(hosts)
 
 
