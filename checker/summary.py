@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from checker.availability import Availability
 from checker.counted import counted
@@ -22,29 +23,57 @@ def label(promise: str, figure: str) -> str:
     return LABELS.get(figure, plain) if promise == "convergence" else plain
 
 
-def sentence(
+class Summary(NamedTuple):
+    """The verdict in one line, and the same in two parts for a page."""
+
+    text: str
+    headline: str
+    details: str
+    """What follows the headline, except for an invalid run's first violation, which pages describe themselves."""
+
+
+def summarize(
     valid: Valid, results: Mapping[str, Result], unjudged: Sequence[str], reasons: Sequence[Reason], happened: Happened
-) -> str:
-    """The verdict in one line.  `unjudged`: the promises that the system does not claim, or report enough for."""
+) -> Summary:
+    """The verdict in words.  `unjudged`: the promises that the system does not claim, or report enough for."""
     seen = _broken_unclaimed(results)
     if valid is False:
         head = _invalid([result for result in results.values() if result.judged and result.valid is False])
     elif valid == "unknown":
         more = f" (and {counted(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
-        head = f"Unknown: {reasons[0].message}{more}."
+        head = _whole(f"Unknown: {reasons[0].message}{more}.")
     else:
-        faults = f"{counted(sum(happened.verified.values()), 'verified fault')} of "
-        label = "What it claims held" if seen else "Valid"
-        head = (
-            f"{label}: {_held(results)}, under {faults}{counted(len(happened.verified), 'kind')}{_unjudged(unjudged)}."
-        )
+        head = _valid("What it claims held" if seen else "Valid", _held(results), unjudged, happened)
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
-    parts = [head, _leaderless(results["convergence"]), untested and f"Not tested: {untested}."]
+    parts = [_leaderless(results["convergence"]), untested and f"Not tested: {untested}."]
     if seen:
-        first = seen[0].violations[0]
-        broken = f"{_listed([result.name for result in seen])} broke, which the system does not claim: {first.message}."
-        parts = [f"Valid only in part: {broken}", *parts] if valid is True else [*parts, f"Also, {broken}"]
-    return " ".join(filter(None, parts))
+        broken = f"{_listed([result.name for result in seen])} broke, which the system does not claim"
+        first = f"{seen[0].violations[0].message}."
+        if valid is True:
+            parts.insert(0, head.text)
+            head = Summary(f"Valid only in part: {broken}: {first}", f"Valid only in part: {broken}", first)
+        else:
+            parts.append(f"Also, {broken}: {first}")
+    return followed_by(head, *parts)
+
+
+def followed_by(head: Summary, *sentences: str) -> Summary:
+    """A summary with more sentences at its end; empty ones are left out."""
+    text, details = (" ".join(filter(None, [start, *sentences])) for start in (head.text, head.details))
+    return Summary(text, head.headline, details)
+
+
+def _whole(sentence: str) -> Summary:
+    return Summary(sentence, sentence, "")
+
+
+def _valid(label: str, held: Sequence[str], unjudged: Sequence[str], happened: Happened) -> Summary:
+    faults = counted(sum(happened.verified.values()), "verified fault")
+    under = f"under {faults} of {counted(len(happened.verified), 'kind')}{_unjudged(unjudged)}."
+    text = f"{label}: {_listed(held) or 'no claimed promise was broken'}, {under}"
+    if len(held) < 3:
+        return _whole(text)
+    return Summary(text, f"{label}: {held[0]}", f"{', and '.join(held[1:]).capitalize()}, {under}")
 
 
 def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
@@ -67,7 +96,7 @@ def _leaderless(convergence: Result) -> str:
     return f"{real}{judged}."
 
 
-def _held(results: Mapping[str, Result]) -> str:
+def _held(results: Mapping[str, Result]) -> list[str]:
     """What was shown to hold; a promise that was not judged is not claimed."""
     shown = []
     if results["unique-leader"].judged:
@@ -76,7 +105,7 @@ def _held(results: Mapping[str, Result]) -> str:
         shown.append(f"every healthy majority had a leader within {results['convergence'].stats['bound_s']} s")
     if results["durability"].judged:
         shown.append(f"none of {counted(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
-    return _listed(shown) or "no claimed promise was broken"
+    return shown
 
 
 def _listed(parts: Sequence[str]) -> str:
@@ -90,7 +119,7 @@ def _unjudged(unjudged: Sequence[str]) -> str:
     return f" (not judged: {', '.join(names)})" if names else ""
 
 
-def _invalid(broken: Sequence[Result]) -> str:
+def _invalid(broken: Sequence[Result]) -> Summary:
     """Names the broken promises, safety first, and of the safer ones the first violation."""
     names = ", ".join(
         result.name + (f" ({result.violation_count} times)" if result.violation_count > 1 else "") for result in broken
@@ -98,7 +127,8 @@ def _invalid(broken: Sequence[Result]) -> str:
     worst = [result for result in broken if result.name not in LIVENESS] or broken
     first = min((v for result in worst for v in result.violations), key=lambda v: v.time)
     which = f"{first.promise} first" if len(broken) > 1 else "first"
-    return f"Invalid: {names} broken; {which} at {seconds(first.time)} s: {first.message}."
+    headline = f"Invalid: {names} broken"
+    return Summary(f"{headline}; {which} at {seconds(first.time)} s: {first.message}.", headline, "")
 
 
 def notes(history: History, world: Availability, unknown_f: Mapping[str, int]) -> list[str]:

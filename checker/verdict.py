@@ -47,11 +47,19 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     """What the servers themselves reported as wrong.  No verdict depends on it."""
     groups: dict[str, groups.GroupVerdict] = {}
     """In a run with groups, each of them."""
+    headline: str = ""
+    details: str = ""
+    """The summary in two parts, as `checker.summary.Summary` has them; both empty if it has only one."""
 
     @property
     def reasons(self) -> list[str]:
         """The messages of `unknown`."""
         return [reason.message for reason in self.unknown]
+
+    @property
+    def lacks_only_a_fault(self) -> bool:
+        """Whether the only reason for doubt is that no fault was verified."""
+        return [reason.code for reason in self.unknown] == ["no-fault"]
 
     @property
     def account_s(self) -> dict[str, float]:
@@ -158,10 +166,11 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"
-    sentence = summary.sentence(valid, results, run.unjudged, reasons, happened)
+    words = summary.summarize(valid, results, run.unjudged, reasons, happened)
+    words = summary.followed_by(words, routing.complaints.summary())
     return Verdict(
         valid,
-        " ".join(filter(None, [sentence, routing.complaints.summary()])),
+        words.text,
         reasons,
         list(results.values()),
         [*summary.notes(history, world, routing.unknown_f), *routing.silence.notes],
@@ -181,4 +190,6 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
         },
         routing.complaints.found,
         groups.lines(by_group),
+        headline=words.headline,
+        details=words.details,
     )

@@ -74,7 +74,7 @@ def bound_ns(run: RunOp) -> int:
     return (ticks * settings.tick_ms + settings.max_notification_interval_ms) * 1_000_000 + 1_000_000_000
 
 
-ENDED = "until the history ended"
+ENDED, RECOVERED = "until the history ended", "until they had one"
 
 
 class Picture(NamedTuple):
@@ -283,7 +283,7 @@ class Convergence:
         window.without_since = max(window.without_since, spells.lost_until)
         for began, began_op, ended, ended_op in spells.may_have_converged(window.majority, window.without_since, until):
             window.ever = True
-            self._judge(window, began, began_op, "until they had one")
+            self._judge(window, began, began_op, RECOVERED)
             if min(ended, until) >= window.without_since:
                 window.without_since = min(ended, until)
                 if ended <= until and ended_op is not None:
@@ -345,6 +345,8 @@ class Convergence:
                         f"{wait.terms(self.bound_ns)}; from op {suspect.first_op}): {suspect.why}"
                     )
                     span, numbers = (wait.since, wait.until), wait.numbers(self.bound_ns)
+                    if ended == RECOVERED:
+                        numbers["recovered_s"] = seconds(wait.until)
                     violations.add(
                         "no-leader", message, suspect.ops, members, suspect.faults, wait.overdue_at, span, **numbers
                     )

@@ -25,7 +25,7 @@ from harness.campaign.tally import Counted, Group
 from harness.campaign.verdict import CampaignVerdict, decide
 from harness.report.columns import visible
 from harness.report.document import Document
-from harness.report.page import headline, short
+from harness.report.page import short
 from harness.report.times import lasting
 from harness.results import files, version
 from harness.results.rerun import rerun_command
@@ -74,6 +74,8 @@ def build(campaign: Path, plan: CampaignPlan, found: Night) -> dict[str, Any]:
             "valid": verdict.valid,
             "word": verdict.word,
             "sentence": verdict.sentence,
+            "headline": verdict.summary.headline,
+            "details": verdict.summary.details,
             "doubts": list(verdict.doubts),
         },
         "going_on": tally.over is None,
@@ -382,7 +384,6 @@ _PAGE = Document(
     "harness.campaign",
     "morning.html",
     "morning.css",
-    headline=headline,
     lasting=lambda s: lasting(round(s * 1e9)),
     ms=_ms,
     short=short,

@@ -24,9 +24,12 @@ from dataclasses import dataclass
 
 from checker.names import rank
 from checker.promises.base import Valid
+from checker.summary import Summary, followed_by
 from harness.campaign.plan import HOSTS, SIMULATOR, VIOLATION, CampaignPlan
 from harness.campaign.tally import DONE, Flown, Group, Tally, number
 from harness.results import exits
+
+_COUNTED = "the plan counts these as failures."
 
 
 @dataclass(frozen=True)
@@ -34,8 +37,7 @@ class CampaignVerdict:
     """What a campaign came to."""
 
     valid: Valid
-    sentence: str
-    """The verdict in one sentence."""
+    summary: Summary
     doubts: tuple[str, ...]
     """Why the verdict is unknown, or would be if nothing were broken."""
     blind: tuple[str, ...]
@@ -48,6 +50,11 @@ class CampaignVerdict:
     """Settings that expect a violation."""
     complaints_fail: bool = False
     """Whether errors that servers themselves reported are failures."""
+
+    @property
+    def sentence(self) -> str:
+        """The verdict in one line."""
+        return self.summary.text
 
     @property
     def word(self) -> str:
@@ -77,15 +84,15 @@ def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:
             -sum(group.runs.values()),
         ),
     )
+    errors = _complaints(complained, failing=bool(failing)) if complained else ""
+    if failing and not broken:
+        words = _two_parts(f"Invalid: servers themselves reported errors in {number(complained, 'run')}", _COUNTED)
+    else:
+        words = followed_by(_summary(tally, valid, broken, doubts, groups, expected), errors)
+    words = followed_by(words, f"Repeated because of the hosts: {number(repeated, 'run')}." if repeated else "")
     return CampaignVerdict(
         valid,
-        " ".join(
-            [
-                *([] if failing and not broken else [_sentence(tally, valid, broken, doubts, groups, expected)]),
-                *([_complaints(complained, failing=bool(failing), alone=not broken)] if complained else []),
-                *([f"Repeated because of the hosts: {number(repeated, 'run')}."] if repeated else []),
-            ]
-        ),
+        words,
         doubts,
         blind,
         tally.total.harness + sum(flown.harness for flown in tally.canary.values()),
@@ -157,9 +164,9 @@ def _of_canary(plan: CampaignPlan, tally: Tally, blind: tuple[str, ...]) -> Iter
             yield f"the harness failed {where} in {number(flown.failing, 'run')} of the canary since it was last found"
 
 
-def _sentence(
+def _summary(
     tally: Tally, valid: Valid, broken: int, doubts: tuple[str, ...], groups: list[Group], expected: frozenset[str]
-) -> str:
+) -> Summary:
     total = tally.total
     hosts = sum(counted.runs for key, counted in tally.by.items() if key[0] == HOSTS)
     seen = f"{number(total.runs, 'run')} ({number(hosts, 'on hosts', 'on hosts')})"
@@ -171,18 +178,21 @@ def _sentence(
             kinds = f"only what was planted failed, in {number(planted, 'distinct way')}"
         else:
             kinds = number(real, "distinct failure") + (f", and {planted} of planted bugs" if planted else "")
-        return f"Invalid: {kinds}; {number(broken, 'of', 'of')} {seen} broke a promise."
+        return _two_parts(f"Invalid: {kinds}", f"{number(broken, 'of', 'of')} {seen} broke a promise.")
     if valid == "unknown":
         more = f" (and {number(len(doubts) - 1, 'more reason')})" if len(doubts) > 1 else ""
-        return f"Unknown: {doubts[0]}{more}; {seen}."
+        return _two_parts(f"Unknown: {doubts[0]}{more}", f"{seen}.")
     found = sum(counted.invalid for (_, setting, _), counted in tally.by.items() if setting in expected)
     wanted = f", but for {number(found, 'run')} that had to break one and did" if expected else ""
-    return f"Valid: every promise held in {seen}{wanted}."
+    sentence = f"Valid: every promise held in {seen}{wanted}."
+    return Summary(sentence, sentence, "")
 
 
-def _complaints(runs: int, *, failing: bool, alone: bool) -> str:
-    """What servers themselves reported, as a sentence; `alone`: no run broke a promise."""
-    what = f"servers themselves reported errors in {number(runs, 'run')}"
-    if not failing:
-        return f"S{what[1:]}."
-    return f"{'Invalid: ' if alone else 'Besides, '}{what}; the plan counts these as failures."
+def _two_parts(headline: str, details: str) -> Summary:
+    return Summary(f"{headline}; {details}", headline, details[:1].upper() + details[1:])
+
+
+def _complaints(runs: int, *, failing: bool) -> str:
+    """What servers themselves reported, as a sentence that follows the verdict."""
+    what = f"themselves reported errors in {number(runs, 'run')}"
+    return f"Besides, servers {what}; {_COUNTED}" if failing else f"Servers {what}."

@@ -398,11 +398,13 @@ def _result(keeper: _Keeper, given: Given, tally: SweepTally, kept: dict[int, Pa
         "runs": tally.simulations,
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
         "broken": dict(sorted(tally.broken.items())),
+        "codes": dict(tally.codes.most_common()),
         "failing": [
             {
                 "seed": ended.seed,
                 "valid": ended.valid,
                 "broken": list(ended.broken),
+                "codes": list(ended.codes),
                 "summary": ended.summary,
                 "failures": list(ended.failures),
                 "run": str(kept[ended.seed]) if ended.seed in kept else None,

@@ -59,9 +59,13 @@ Judged = Mapping[str, Any]
 def sentence(verdict: Judged) -> dict[str, Any]:
     valid = verdict.get("valid")
     word = ("valid" if valid else "invalid") if isinstance(valid, bool) else "unknown"
+    summary = str(verdict.get("summary") or f"The verdict is {word}.")
     return {
         "word": word,
-        "sentence": visible(str(verdict.get("summary") or f"The verdict is {word}.")),
+        "sentence": visible(summary),
+        "headline": visible(str(verdict.get("headline") or summary)),
+        "details": visible(str(verdict.get("details") or "")),
+        "names_first": word == "invalid" and bool(verdict.get("headline")),
         "reasons": [visible(str(reason)) for reason in verdict.get("reasons") or []],
     }
 
@@ -104,6 +108,9 @@ def violations_of(results: list[dict[str, Any]], proofs: set[int], faults: dict[
                 {
                     "promise": visible(str(violation.get("promise") or result.get("name"))),
                     "message": visible(str(violation.get("message") or "")),
+                    "code": visible(str(violation.get("code") or "")),
+                    "group": violation.get("group"),
+                    "recovered": "recovered_s" in mapping(violation.get("numbers")),
                     "time": whole(violation.get("time")),
                     "since": span[0] if None not in span else None,
                     "until": span[1] if None not in span else None,
@@ -205,7 +212,7 @@ def led_to(violation: Mapping[str, Any], reigns: Sequence[Reign], faults: Iterab
 def _ending(violation: Mapping[str, Any], reigns: Sequence[Reign]) -> str:
     """How the span of a violation ends.  That is often no recovery: the faults changed, or the run was over."""
     if violation["promise"] == "convergence":
-        if "until they had one" in violation["message"]:
+        if violation["recovered"]:
             return "they have a common leader"
         return "they still have no common leader; the measurement stops because the majority changes or the run ends"
     for reign in reigns:

@@ -36,7 +36,7 @@ from harness.report.columns import Strings, compact, mapping, pretty, stat, text
 from harness.report.exchanged import exchanged, undelivered
 from harness.report.explained import why
 from harness.report.faults import FaultRow, Faults
-from harness.report.groups import GroupRows, groups_of
+from harness.report.groups import GroupRows
 from harness.report.hearing import hearing
 from harness.report.lanes import US, Lane, Reign, leaderless, shared_epochs
 from harness.report.ops import Lines
@@ -143,7 +143,7 @@ def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str,
                 if len(proofs) < PROOFS_MAX:
                     proofs.add(index)
     reader = read(history)
-    accused = groups_of(violations_of(judged, proofs, {}), verdict)
+    accused = [violation["group"] for violation in violations_of(judged, proofs, {})]
     groups = GroupRows(verdict, next((name for name in (group, *accused) if name is not None), None))
     found = _Collected(proofs, groups)
     for op in reader:
@@ -160,8 +160,6 @@ def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str,
     run = _run(found)
     promises = [promise(result, run["why"]) for result in results]
     violations = violations_of(judged, proofs, {f.id: f for f in faults})
-    if groups.shown is not None:
-        violations = [violation | {"group": name} for violation, name in zip(violations, accused, strict=True)]
     causes = Causes(found.lanes, found.faults.faults, found.proofs, found.end, groups.shown)
     violations = [violation | causes.of(violation) for violation in violations]
     folder = history if history.is_dir() else history.parent if history.name in NAMES else None

@@ -84,7 +84,7 @@ class Causes:
         """The proof of a loss is the ops that committed the values, and then the final read."""
         indexes = sorted(op["index"] for op in violation["ops"])
         first = next((op for op in self.proofs if op.index in indexes[:1]), None)
-        if first is None or " lost on " not in violation["message"] or len(indexes) < 2:
+        if first is None or violation["code"] != "lost-write" or len(indexes) < 2:
             return {}
         what = (
             f"first lost value, {first.value}, was acknowledged" if first.f == "create" else "first lost value was read"

@@ -15,7 +15,6 @@ from checker.history import Op
 from harness.report.broken import Judged
 from harness.report.columns import Strings, mapping, stat, texts, visible, whole
 from harness.report.lanes import Lane, Reign, leaderless, shared_epochs
-from harness.results.groups import named_in
 
 GROUPS_MAX = 200
 """Maximum number of groups that have a row."""
@@ -26,13 +25,6 @@ STEPS = 1_000
 """Maximum number of steps into which a row divides the run."""
 
 Row = dict[str, Any]
-
-
-def groups_of(violations: Sequence[Row], verdict: Judged) -> list[str | None]:
-    """The group of each violation; None for a promise of the whole run."""
-    keys = {visible(name): name for name in mapping(verdict.get("groups"))}
-    names = (named_in(violation["message"], keys) for violation in violations)
-    return [None if name is None else keys[name] for name in names]
 
 
 class GroupRows:

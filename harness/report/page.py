@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from datetime import datetime
 from functools import cache
@@ -111,24 +110,9 @@ def scripts() -> dict[str, str]:
     return {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".js")}
 
 
-def headline(sentence: str) -> tuple[str, str]:
-    """A verdict's sentence in two: the fact in large type, and the details that follow it.
-
-    >>> headline("Invalid: epochs broken; first at 2.000 s: n1's accepted epoch fell from 2 to 1.")
-    ('Invalid: epochs broken', "First at 2.000 s: n1's accepted epoch fell from 2 to 1.")
-    """
-    ends = [at for at in (sentence.find("; "), sentence.find(", every ")) if at > 0]
-    at = min(ends, default=len(sentence))
-    details = sentence[at:].lstrip(";, ")
-    details = re.sub(r"(?<=first at )(\d{1,9}\.\d+) s", lambda at: clock(round(float(at[1]) * 1e9)), details, count=1)
-    return sentence[:at], details[:1].upper() + details[1:]
-
-
 def short(number: int) -> str:
     """A count with its thousands set apart by a thin space."""
     return f"{number:,}".replace(",", "\u202f")
 
 
-_PAGE = Document(
-    "harness.report", "page.html", "static/board.css", clock=clock, lasting=lasting, short=short, headline=headline
-)
+_PAGE = Document("harness.report", "page.html", "static/board.css", clock=clock, lasting=lasting, short=short)

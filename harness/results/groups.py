@@ -10,11 +10,6 @@ from checker.history import Op
 from checker.vocabulary import GroupOp, RunOp
 
 
-def named_in(message: str, groups: Iterable[str]) -> str | None:
-    """The group that a violation's message ends with; None for a promise of the whole run."""
-    return max((group for group in groups if message.endswith(f" (group {group})")), key=len, default=None)
-
-
 def of_measured_group(ops: Iterable[Op]) -> Iterable[Op]:
     """The ops as those of a run that has only the last group that was made before the first phase.
 

@@ -191,7 +191,12 @@ def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupt
     if failure and verdict.valid is True:
         why = f"the history broke no promise, but the run did not finish: {_first_line(failure).rstrip('.')}"
         verdict = msgspec.structs.replace(
-            verdict, valid="unknown", summary=f"Unknown: {why}.", unknown=[Reason("harness-failed", why)]
+            verdict,
+            valid="unknown",
+            summary=f"Unknown: {why}.",
+            unknown=[Reason("harness-failed", why)],
+            headline="",
+            details="",
         )
     try:
         verdict_file.write(verdict, folder.verdict)

@@ -1,9 +1,10 @@
 """Whether a case still fails: simulated runs, and the promise that has to break again.
 
-A case fails if one of a few seeds breaks the promise: those on which it failed before, and then others, since a smaller
-schedule is another history in every world.  Where the bug is a planted one, the correct server has to be judged as it
-was on the whole schedule (`correct`): a case that breaks a correct server's promise, or in which too little happens to
-judge it, shows nothing about the bug.
+A case fails if one of a few seeds breaks the promise in the same way, which is with the same code.  The seeds are those
+on which it failed before, and then others, since a smaller schedule is another history in every world.
+
+Where the bug is a planted one, the correct server has to be judged as it was on the whole schedule (`correct`): a case
+that breaks a correct server's promise, or in which too little happens to judge it, shows nothing about the bug.
 
 Runs that may be asked for soon are begun ahead on other cores (`foresee`).  They change nothing but the time that it
 takes: a run is a function of its case, and only runs that were asked for count for the budget.
@@ -21,7 +22,6 @@ from typing import NamedTuple
 
 from checker.names import PromiseNames
 from checker.promises.base import Valid, Violation
-from checker.vacuity import NO_FAULT
 from harness.runs import signals
 from harness.shrink.search import BudgetSpent, Case, Seeds
 from harness.simulator.run import simulate
@@ -51,6 +51,8 @@ class CaseEnded(NamedTuple):
     """All that is missing for a verdict is a fault."""
     suspects: dict[str, tuple[frozenset[str], ...]]
     """Guesses for each broken promise: ids of faults that may be all that its first violation needs."""
+    codes: tuple[str, ...]
+    """Of the violations, each once, in the order of time."""
 
 
 def carry_out(run: FailingRun) -> CaseEnded:
@@ -65,12 +67,13 @@ def carry_out(run: FailingRun) -> CaseEnded:
     first: dict[str, Violation] = {}
     for violation in ended.verdict.violations:
         first.setdefault(violation.promise, violation)
-    vacuous = ended.valid == "unknown" and ended.verdict.reasons == [NO_FAULT]
+    vacuous = ended.valid == "unknown" and ended.verdict.lacks_only_a_fault
     return CaseEnded(
         ended.valid,
         PromiseNames(first),
         vacuous,
         {name: _suspects(ended, violation) for name, violation in first.items()},
+        tuple(dict.fromkeys(violation.code for violation in ended.verdict.violations)),
     )
 
 
@@ -101,6 +104,8 @@ class Failing:
         jobs: int = 1,
     ) -> None:
         self.promise = promise
+        self.code = ""
+        """The way in which the promise has to break; empty: in any way."""
         self.bug = bug
         self.settings = settings
         self.runs = 0
@@ -129,7 +134,9 @@ class Failing:
 
     def fails(self, case: Case, seed: int) -> bool:
         """In this world.  Raises BudgetSpent."""
-        return self.promise in self._ended(case, seed, self.bug).broken and self.spares_the_correct(case, seed)
+        ended = self._ended(case, seed, self.bug)
+        same = self.code in ended.codes if self.code else self.promise in ended.broken
+        return same and self.spares_the_correct(case, seed)
 
     def spares_the_correct(self, case: Case, seed: int) -> bool:
         """Whether the correct server is judged as it has to be.  Without any fault its verdict cannot be `True`."""
@@ -138,9 +145,9 @@ class Failing:
         ended = self._ended(case, seed, "")
         return not ended.broken and (self.correct == "unknown" or ended.valid is True or ended.vacuous)
 
-    def broken(self, case: Case, seed: int) -> PromiseNames:
-        """The promises that are broken in this world, that of the first violation first."""
-        return self._ended(case, seed, self.bug).broken
+    def outcome(self, case: Case, seed: int) -> CaseEnded:
+        """What is broken in this world."""
+        return self._ended(case, seed, self.bug)
 
     def suspects(self, case: Case, seed: int) -> tuple[frozenset[str], ...]:
         """Guesses at the faults that matter."""

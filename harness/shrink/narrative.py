@@ -15,7 +15,6 @@ from checker.counted import counted
 from checker.history import Op, ordered
 from checker.promises.base import Violation
 from checker.verdict import Verdict
-from harness.results.groups import named_in
 from nemesis.faults import KINDS
 from nemesis.wording import after_event, listed
 
@@ -26,7 +25,7 @@ TOLD_MAX = 40
 def story(ops: Iterable[Op], verdict: Verdict, promise: str) -> str:
     """The paragraph.  Without a violation of the promise, the story of the whole run."""
     violation = first_violation(verdict, promise)
-    group = named_in(violation.message, verdict.groups) if violation is not None else None
+    group = violation.group if violation is not None else None
     told: list[str] = []
     leads: dict[str, int] = {}
     for op in ordered(ops):

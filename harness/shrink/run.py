@@ -18,7 +18,7 @@ from typing import NamedTuple
 import msgspec
 
 from checker.counted import counted
-from checker.names import current
+from checker.names import CODES, current
 from harness import HarnessError, UsageError
 from harness.report import report_run
 from harness.results.extras import optional
@@ -217,10 +217,12 @@ def _first(was: Given, run: Path, promise: str, failing: Failing, budget_s: floa
 
 def _breaks(case: Case, was: Given, promise: str, failing: Failing) -> bool:
     """Whether the case breaks what it should; the first promise that is wanted and broken is that of `failing`."""
-    broken = failing.broken(case, case.seeds[0])
+    ended = failing.outcome(case, case.seeds[0])
+    broken = ended.broken
     known = bugs.about(was.bug).promise if was.bug else ""
     wanted = current([promise]) if promise else [*({known} & {*(was.broken or broken)}), *(was.broken or broken)]
     failing.promise = next((name for name in wanted if name in broken), promise)
+    failing.code = next((code for code in ended.codes if CODES[code].promise == failing.promise), "")
     return bool(failing.promise) and failing.promise in broken
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from checker.counted import counted
+from checker.names import CODES
 from harness.simulator.progress import length
 from harness.simulator.sweep import LISTED_MAX, SweepTally
 
@@ -36,6 +37,7 @@ def in_words(result: dict[str, Any]) -> str:
         lines += [f"besides: {trouble}" for trouble in result["troubles"]]
     if not result["seeds"]:  # there is nothing to tell of
         return "\n".join(lines)
+    lines += [f"{code} in {counted(seeds, 'seed')}: {CODES[code].title}" for code, seeds in result["codes"].items()]
     for promise, share in result["again"].items():
         low, high = share["interval_95"]
         lines.append(

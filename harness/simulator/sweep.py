@@ -100,6 +100,8 @@ class SeedEnded(NamedTuple):
     runs: int = 1
     recipe: RunRecipe | None = None
     """Of the run that decided a guided search which is not valid."""
+    codes: tuple[str, ...] = ()
+    """Of its violations, each once."""
 
 
 class PausedSearch(NamedTuple):
@@ -170,7 +172,8 @@ def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedEnded | Pau
         valid, why = counts_as(run)
         if combine((worst.valid, valid)) != worst.valid:
             worst = worst._replace(valid=valid, broken=tuple(run.broken), summary=why, failures=tuple(run.failures[:3]))
-            worst = worst._replace(recipe=recipe if spec.guided else None)
+            codes = tuple(dict.fromkeys(violation.code for violation in run.verdict.violations))
+            worst = worst._replace(recipe=recipe if spec.guided else None, codes=codes)
         if valid is False:
             break
         if spec.guided and time.monotonic() >= until:
@@ -187,6 +190,8 @@ class SweepTally:
     """The first of those that were not valid."""
     broken: Counter[str] = field(default_factory=Counter)
     """Promise to the number of runs that broke it."""
+    codes: Counter[str] = field(default_factory=Counter)
+    """Code to the number of runs with such a violation."""
     reached: Counter[str] = field(default_factory=Counter)
     simulations: int = 0
     """Runs of all seeds; a guided search has many."""
@@ -228,6 +233,7 @@ class SweepTally:
             self.seconds += ended.seconds
             self.messages += ended.messages
             self.broken.update(ended.broken)
+            self.codes.update(ended.codes)
             if ended.valid is not True:
                 self.failing.append(ended)
         if len(self.failing) > LISTED_MAX:

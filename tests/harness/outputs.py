@@ -9,7 +9,6 @@ import pytest
 from markupsafe import Markup
 
 from harness.cli.onethrone import main
-from harness.report.page import headline
 from harness.serve.server import serving
 from tests.harness.serving import get
 
@@ -35,13 +34,19 @@ def facts(folder: Path) -> dict[str, str]:
     return dict(zip(texts("<dt>.*?</dt>", header), texts("<dd>.*?</dd>", header), strict=True))
 
 
+def letters(text: str) -> str:
+    """What stays of a sentence where a page divides it into a headline and details, and writes a time its own way."""
+    return re.sub(r"\W", "", re.sub(r"(?<=irst at )[\d:.]+(\ss)?", "", text)).lower()
+
+
 def pages_say(folder: Path, word: str, sentence: str, served: str) -> None:
     """The report in `results/NAME/TIME` shows this verdict, and so does `serve`, with the words `served`."""
     page = (folder / "report.html").read_text(encoding="utf-8")
     assert f"<title>{word} " in page
     assert re.findall(r'<h1>\s*<svg class="mark (\w+)"', page) == [word]
     without_meaning = re.sub("<em>.*?</em>", "", page)
-    assert texts('<span id="verdict">.*?</span>', without_meaning) == ["".join(headline(sentence))]
+    (shown,) = texts('<span id="verdict">.*?</span>', without_meaning)
+    assert letters(shown) == letters(sentence)
     with serving(folder.parent.parent) as server:
         table = get(server, "/").body
     assert texts('<td class="verdict">.*?</td>', table) == [word]

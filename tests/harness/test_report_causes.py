@@ -13,7 +13,6 @@ from harness.report.causes import Causes
 from harness.report.columns import Strings
 from harness.report.faults import FaultRow
 from harness.report.lanes import Lane
-from harness.report.page import headline
 from harness.report.times import clock
 from harness.simulator.run import simulate
 from tests.checker.story import Story, cut
@@ -62,7 +61,4 @@ def test_a_lost_value_is_shown_where_it_was_acknowledged(tmp_path: Path) -> None
     violation = build(tmp_path, run.verdict.to_dict())["broken"][0]["violations"][0]
     create = run.ops[violation["ops"][0]["index"]]
     assert f"{create.value}, was acknowledged at {clock(create.time)}" in violation["cause"]
-
-
-def test_the_title_and_the_card_write_a_time_alike() -> None:
-    assert headline("Invalid: x broken; first at 60.315 s: y.")[1] == f"First at {clock(60_314_700_000)}: y."
+    assert f"irst at {clock(violation['time'])}: " in (tmp_path / "report.html").read_text(), "as its card writes it"

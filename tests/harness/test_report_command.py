@@ -14,10 +14,11 @@ import pytest
 
 from checker.verdict import check
 from harness.report import write_report
-from harness.report.page import headline, scripts
+from harness.report.page import scripts
 from harness.results import version
 from harness.simulator.run import simulate
 from harness.simulator.simulated_run import SimulatorSettings
+from tests.harness.outputs import letters, texts
 
 HISTORIES = Path(__file__).parent.parent / "histories"
 
@@ -46,7 +47,7 @@ def test_a_runs_folder_gets_its_report_and_the_command_that_runs_its_schedule_ag
     assert (done.returncode, done.stdout, done.stderr) == (0, f"{run}/report.html\n", "")
     page = (run / "report.html").read_text()
     assert f"onethrone run --schedule &#39;{run}&#39;" in page
-    assert all(part in page for part in headline(check(run).summary))
+    assert check(run).headline in page
 
 
 def test_a_bare_history_gets_its_report_beside_it(tmp_path: Path) -> None:
@@ -123,16 +124,11 @@ def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path:
     assert "planted bug" not in (fine / "report.html").read_text(encoding="utf-8").partition("<main>")[0]
 
 
-@pytest.mark.parametrize(
-    ("sentence", "large"),
-    [
-        ("Invalid: epochs (2 times) broken; first at 2.000 s: n1's epoch fell.", "Invalid: epochs (2 times) broken"),
-        ("Valid: 9 epochs had one leader each, every majority had one.", "Valid: 9 epochs had one leader each"),
-        ("Unknown: no fault was verified.", "Unknown: no fault was verified."),
-    ],
-)  # fmt: skip
-def test_the_headline_states_the_fact_and_the_details_follow_in_small_type(sentence: str, large: str) -> None:
-    head, rest = headline(sentence)
-    assert head == large
-    assert f"{head}{rest}".lower() == sentence.lower().replace("; ", "", 1).replace(", every", "every", 1)
-    assert rest[:1] == rest[:1].upper()
+@pytest.mark.parametrize("history", ["good-run", "bad-two-leaders-in-one-epoch"])
+def test_the_headline_states_the_fact_and_the_details_follow_in_small_type(history: str, tmp_path: Path) -> None:
+    verdict = check(HISTORIES / f"{history}.jsonl")
+    page = write_report(HISTORIES / f"{history}.jsonl", verdict, tmp_path / "report.html", "").read_text()
+    (details,) = texts('<span id="verdict">.*?(<small>.*?</small>)', page)
+    assert len(verdict.headline.split()) < 15
+    assert letters(verdict.headline + details) == letters(verdict.summary)
+    assert details[0].isupper()

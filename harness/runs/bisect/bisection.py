@@ -146,8 +146,7 @@ def outcome_of(verdict: Verdict, promise: str) -> Outcome:
     """What a run shows of a promise.  What is missing for the verdict on another promise does not matter."""
     if promise in verdict.broken:
         return "broken"
-    of_promises = {f"{result.name}: {reason}" for result in verdict.results for reason in result.reasons}
-    of_all = [reason for reason in verdict.reasons if reason not in of_promises]
+    of_all = [reason for reason in verdict.unknown if reason.promise is None]
     held = any(result.name == promise and result.judged and result.valid is True for result in verdict.results)
     return "held" if held and not of_all else "unknown"
 

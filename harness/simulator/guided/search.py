@@ -20,7 +20,6 @@ import random
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from checker.vacuity import NO_FAULT
 from harness.runs import drawing
 from harness.simulator import marks
 from harness.simulator.branching import RunRecipe
@@ -72,7 +71,7 @@ class GuidedSearch:
             drawn = self._made < DRAWN_FIRST or self._made % DRAWN_EVERY == 0
             self._made += 1
             recipe, run = self._drawn() if drawn else self._short()
-            if drawn or run.valid is False or run.verdict.reasons != [NO_FAULT]:
+            if drawn or run.valid is False or not run.verdict.lacks_only_a_fault:
                 yield recipe, run
 
     def _drawn(self) -> tuple[RunRecipe, SimulatedRun]:
