@@ -20,7 +20,7 @@ _KEY_VARIABLE = "ONETHRONE_SESSION_KEY"
 
 _SIGNS = (
     *(("plan.toml", name) for name in (*NAMES, "results.json", "simulated.json", "bisect.json", "tried.jsonl")),
-    *(("SHA256SUMS", name) for name in NAMES),
+    *((name, other) for name in NAMES for other in ("SHA256SUMS", "schedule.json", "results.json")),
     ("campaign.toml", "campaign.jsonl"),
     ("failover.json", "plans", "runs"),
 )
