@@ -118,7 +118,7 @@ def bisect(
         if max_down or never:  # they also hold when it is resumed again
             plan = _limited(plan, max_down, never)
             _save_plan(plan, found, place, sealed=not trusted)
-        made = folders.RunFolder(place, place.parent.parent)
+        made = folders.resumed(place)
     else:
         if run is None or versions is None:
             raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")

@@ -131,7 +131,7 @@ def failover(
             Target(name, made.replace(hosts=consent.with_consent(made.hosts, own_hosts))) for name, made in plan.targets
         )
     )
-    made = folders.RunFolder(place, place.parent.parent) if resume else folders.create(results.resolve(), NAME)
+    made = folders.resumed(place) if resume else folders.create(results.resolve(), NAME)
     progress = Progress(quiet=quiet)
     progress.say(f"this measurement is kept in {made.path}")
     try:

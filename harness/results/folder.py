@@ -33,6 +33,8 @@ class RunFolder:
 
     path: Path
     results: Path
+    linked: bool = True
+    """Whether `results` is a folder of results, in which links may be made."""
 
     @property
     def plan(self) -> Path:
@@ -75,9 +77,9 @@ class RunFolder:
 
         A folder that is neither a run nor a campaign (`has_verdict` False) leaves `results/latest` where it is.
         """
-        if has_verdict:
+        if self.linked and has_verdict:
             self.begin()
-        else:
+        elif self.linked:
             _link(self.results / "current", self.path)
             self.link_by_name()
         try:
@@ -170,6 +172,11 @@ def create(results: Path, name: str) -> RunFolder:
 def is_campaign(path: Path) -> bool:
     """Whether this is the folder of a campaign."""
     return os.path.isfile(path / "campaign.jsonl")
+
+
+def resumed(path: Path) -> RunFolder:
+    """The folder of something that goes on.  A copy may lie anywhere, and then nothing is written around it."""
+    return RunFolder(path, path.parent.parent, linked=(path.parent / "latest").is_symlink())
 
 
 def meant(path: Path) -> Path:

@@ -205,8 +205,7 @@ os.setuid(int(sys.argv[1]))
 with socket.socket() as connection:
     connection.connect((sys.argv[2], int(sys.argv[3])))
     connection.sendall(b'{"do": "write", "value": %d, "within_s": 30}\\n' % os.getuid())
-    if sys.argv[4] == "wait":
-        connection.recv(100)
+    connection.recv(100)
 """
 
 
@@ -218,15 +217,24 @@ def test_only_root_and_the_login_user_may_run_the_commands_of_clients(python: st
     clients = {"address": address, "port": port, "write": "echo {value} >> written", "read": "", "read_all": ""}
     with running(python, "sleep 1000", clients=clients) as server:
 
-        def ask(uid: int, then: str) -> int:
-            words = [sys.executable, "-S", "-c", ASK_AS, str(uid), address, str(port), then]
+        def ask(uid: int) -> int:
+            words = [sys.executable, "-S", "-c", ASK_AS, str(uid), address, str(port)]
             return subprocess.run(words, capture_output=True, timeout=60, check=False).returncode
 
         os.chown(server.folder, login, login)
-        server.wait(lambda: ask(0, "wait") == 0)
-        ask(stranger, "wait")
-        server.process.send_signal(signal.SIGSTOP)
-        assert ask(stranger, "close") == 0  # the kernel shows root as the owner of a closed socket
-        server.process.send_signal(signal.SIGCONT)
-        assert ask(login, "wait") == 0
+        server.wait(lambda: ask(0) == 0)
+        ask(stranger)
+        assert ask(login) == 0
         assert (server.folder / "data" / "written").read_text().split() == ["0", str(login)]
+
+
+def test_a_client_that_has_hung_up_is_nobody() -> None:
+    """The kernel may show root as the owner of a closed socket, whose request is still there to be read."""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as client,
+        listener.accept()[0] as connection,
+    ):
+        assert commands_on_host.peer_uid(connection) == os.geteuid()
+        client.close()
+        assert commands_on_host.peer_uid(connection) is None

@@ -30,6 +30,7 @@ from harness.plan import trust
 from harness.plan.file import load, save
 from harness.plan.schema import HostsPlan, Plan
 from harness.plan.toml import hints_of
+from harness.results import folder as folders
 from harness.results import origin, packed
 from harness.runs.bisect.bisection import Bisection, TriedRelease
 from harness.runs.bisect.installer import Installer
@@ -310,6 +311,15 @@ def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:
     assert (code, "faults would hit n1, n2 and n3" in output) == (254, True), output
 
 
+def test_a_resumed_copy_makes_no_links_around_itself() -> None:
+    made = folders.create(Path("results"), "night")
+    made.begin()
+    copy = Path(shutil.copytree(made.path, "home/downloads/night"))
+    with folders.resumed(copy).in_progress():
+        assert (os.listdir("home"), os.listdir("home/downloads")) == (["downloads"], ["night"])
+    assert folders.resumed(made.path) == made
+
+
 def test_a_foreign_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:
     folder = run_with(system="etcd")
     installer = Installer(f"{TOUCH}; false {{version}}", str(Path.cwd()))
@@ -357,6 +367,7 @@ def test_a_forged_exploration_is_unpickled_only_with_trust(onethrone: Command) -
 
 CHILDREN = """
 import os, sys
+sys.path[:] = filter(None, sys.path)  # as for the installed command; children would inherit a -P
 from pathlib import Path
 from harness.campaign.child import Child
 from harness.hosts.outside import guardian
@@ -389,7 +400,7 @@ def test_no_process_of_ours_imports_a_run_from_the_working_directory() -> None:
     Path("node.py").write_text(PYTHON)
     Path("mine.py").write_text("from sibling import X\n")
     Path("sibling.py").write_text(PLUG_IN.removeprefix(PYTHON))
-    done = subprocess.run([sys.executable, "-P", "-c", CHILDREN], capture_output=True, text=True, check=False)
+    done = subprocess.run([sys.executable, "-c", CHILDREN], capture_output=True, text=True, check=False)
     assert (done.returncode, ran()) == (0, False), done.stderr
 
 
