@@ -1,0 +1,1 @@
+"""Journeys: commands tried together, on what other commands made.  CONTRIBUTING.md describes this tier."""

@@ -1,0 +1,72 @@
+"""Every kind of run.  Each function makes one below `results` in the working directory, and returns its path.
+
+Runs that need hosts are recorded (`record.py`).  A new kind needs a function here, and its rows in `table.md`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from checker.verdict import check
+from tests.journeys.command import onethrone
+from tests.journeys.record import unpack
+
+QUICKLY = ("--jobs", "1", "--no-explain", "--json")
+
+
+def simulated(bug: str = "forgets-epoch", code: int = 1) -> Path:
+    return onethrone("simulate", "--seed", 1, "--servers", 3, "--bug", bug, *QUICKLY).expect(code).folder
+
+
+def guided() -> Path:
+    """A bug that the search's first, drawn runs miss: so the failing run has a mutated schedule."""
+    words = ("--search", "guided", "--bug", "current-epoch-before-history", "--servers", 3, "--seeds", "0:1")
+    (failing,) = onethrone("simulate", *words, *QUICKLY).expect(1).json["failing"]
+    return Path(failing["run"]).resolve()
+
+
+def explored() -> Path:
+    return onethrone("explore", "--bug", "half-quorum", "--json").expect(1).folder
+
+
+def shrunk() -> Path:
+    return onethrone("shrink", simulated(), "--runs", 40, *QUICKLY).expect(0).folder
+
+
+def attached() -> Path:
+    """Its hosts are gone: `record.usurpers` makes them again."""
+    run = unpack("attached")
+    Path("lab").mkdir(exist_ok=True)
+    Path("lab/ssh_config").write_text("Host *\n  HostName 127.0.0.1\n  Port 1\n")
+    return run
+
+
+def packed() -> Path:
+    return Path(onethrone("pack", unpack("own-server")).expect(0).stdout.strip()).resolve()
+
+
+def of_campaign(valid: bool) -> Path:
+    """The campaign's last run on hosts with this verdict."""
+    runs = sorted(unpack("campaign").glob("runs/*/*/2*"), reverse=True)
+    return next(run for run in runs if (run / "results.json").exists() and check(run).valid is valid)
+
+
+KINDS: dict[str, Callable[[], Path]] = {
+    "own server on hosts": partial(unpack, "own-server"),
+    "simulated": simulated,
+    "simulated and valid": partial(simulated, "none", 0),
+    "guided": guided,
+    "explored": explored,
+    "shrunk": shrunk,
+    "real system": partial(unpack, "real-system"),
+    "many groups": partial(unpack, "many-groups"),
+    "TOML system": partial(unpack, "toml-system"),
+    "attached": attached,
+    "interrupted": partial(unpack, "interrupted"),
+    "packed": packed,
+    "campaign": partial(unpack, "campaign"),
+    "failing run of campaign": partial(of_campaign, False),
+    "passing run of campaign": partial(of_campaign, True),
+}

@@ -1,0 +1,189 @@
+"""Records the runs that need hosts, so that the journeys can start from them without hosts.
+
+    python -m tests.journeys.record [NAME ...]        or: make recordings
+
+Each recording is `recorded/NAME.tar.xz`: the folder of a run or a campaign, without its reports.  Every schedule is
+drawn from a seed.  Record again when a run's folder gains something that a command needs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tarfile
+import tempfile
+import tomllib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from harness.hosts.provision.lab import Lab
+from tests.harness.campaigns import ONETHRONE, until
+
+HERE = Path(__file__).parent
+RECORDED = HERE / "recorded"
+USURPER = HERE / "usurper.toml"
+DEADLINE_S = 600
+PREFIX = "recording-"
+
+FEW_WRITES = "[workload]\nworkers = 1\nrate_per_s = 4.0\n"
+"""Keeps histories and journals small."""
+
+FAST_SERVER = "[system.onethrone]\ntick_ms = 200\nmax_notification_interval_ms = 500\n"
+
+ATTACHED = """
+system = "usurper.toml"
+[attach]
+pid_file = "/run/usurper/pid"
+log = "/run/usurper/log"
+start = "/run/usurper/start"
+[hosts]
+names = ["n1", "n2", "n3"]
+ssh_config = "lab/ssh_config"
+allowed = ["n1", "n2", "n3"]
+"""
+
+CAMPAIGN = """
+name = "night"
+[hosts]
+ensembles = ["lab:3"]
+[simulator]
+processes = 0
+[[settings]]
+name = "plain"
+servers = [3]
+mixes = ["crashes"]
+system = { onethrone = { tick_ms = 200, max_notification_interval_ms = 500 } }
+workload = { workers = 1, rate_per_s = 4.0 }
+[[settings]]
+name = "planted"
+servers = [3]
+mixes = ["crashes"]
+system = { onethrone = { tick_ms = 200, max_notification_interval_ms = 500 } }
+workload = { workers = 1, rate_per_s = 4.0 }
+ensemble = { bug = "half-quorum" }
+[time]
+limit_s = 30.0
+"""
+
+
+def unpack(name: str) -> Path:
+    """Unpack a recording as `results/NAME/TIME` in the working directory, and return that path."""
+    folder = Path("results", name).resolve()
+    with tarfile.open(RECORDED / f"{name}.tar.xz") as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has none
+        archive.extractall(folder)
+    (run,) = folder.iterdir()
+    for plan in run.rglob("plan.toml"):  # paths beside the results, such as an OpenSSH config, are now here
+        plan.write_text(re.sub(rf'[^"]*/{PREFIX}\w+', str(Path.cwd()), plan.read_text()))
+    return run
+
+
+@contextlib.contextmanager
+def usurpers(folder: Path) -> Iterator[Path]:
+    """Three hosts on which the toy already runs; yields their OpenSSH config."""
+    server = tomllib.loads(USURPER.read_text())["start"]
+    start = "#!/bin/sh\ncd /run/usurper\nsetsid sh server >> log 2>&1 < /dev/null &\necho $! > pid\n"
+    shutil.rmtree(folder / "lab", ignore_errors=True)
+    with Lab.up(3, folder / "lab") as lab:
+        for host in lab.hosts:
+            for command, text in (
+                ("mkdir /run/usurper && cat > /run/usurper/server", server.replace("{host}", host)),
+                ("cd /run/usurper && cat > start && chmod +x start && ./start", start),
+            ):
+                ssh = ["ssh", "-F", str(lab.ssh_config), host, command]
+                subprocess.run(ssh, input=text, text=True, timeout=60, check=True)
+        yield lab.ssh_config
+
+
+def _onethrone(line: str, code: int, plan: str = "", interrupt_when: Callable[[], object] | None = None) -> None:
+    """Run a command in the working directory, with `plan` in plan.toml.  Exits unless it ends with this code."""
+    Path("plan.toml").write_text(plan)
+    with subprocess.Popen([*ONETHRONE, *line.split()]) as process:
+        try:
+            if interrupt_when:
+                until(lambda: process.poll() is not None or interrupt_when(), "time for Ctrl-C", DEADLINE_S)
+                process.send_signal(signal.SIGINT)
+            if process.wait(DEADLINE_S) != code:
+                sys.exit(f"onethrone {line}: exit code {process.returncode}, not {code}; try again on a quiet machine")
+        finally:
+            process.terminate()
+
+
+def _run(options: str, code: int, plan: str = "", interrupt_when: Callable[[], object] | None = None) -> None:
+    _onethrone(f"run --plan plan.toml --hosts lab:3 {options}", code, FEW_WRITES + plan, interrupt_when)
+
+
+def own_server() -> None:
+    _run("--bug half-quorum --seed 1 --time-limit 30", 1, FAST_SERVER)
+
+
+def interrupted() -> None:
+    history = Path("results/current/history.jsonl")
+    _run("--seed 2", 255, FAST_SERVER, lambda: history.exists() and history.read_text().count('"evidence"') >= 3)
+
+
+def real_system() -> None:
+    _run("--system pysyncobj@0.3.14 --seed 1", 1)
+
+
+def many_groups() -> None:
+    _run("--system nats@2.12.3 --set streams=2 --kinds step-down,stop --seed 1", 1)
+
+
+def toml_system() -> None:
+    shutil.copy(USURPER, ".")
+    _run("--system usurper.toml --kinds kill --seed 1 --time-limit 20", 1)
+
+
+def attached() -> None:
+    shutil.copy(USURPER, ".")
+    with usurpers(Path.cwd()):
+        _onethrone("run --plan plan.toml --kinds kill --seed 1 --time-limit 20", 1, ATTACHED)
+
+
+def campaign() -> None:
+    """Until it has a passing run, which it compresses, and a failing one, which it shrinks."""
+    night = Path("results/latest")
+    _onethrone(
+        "campaign plan.toml",
+        1,
+        CAMPAIGN,
+        lambda: any(night.glob("runs/*/*/2*/history.jsonl.gz")) and any(night.glob("**/test_*.py")),
+    )
+
+
+RECORDINGS = {
+    make.__name__.replace("_", "-"): make
+    for make in (own_server, interrupted, real_system, many_groups, toml_system, attached, campaign)
+}
+
+
+def _pack(run: Path, file: Path) -> None:
+    """Reports, links and hidden files are left out, and so is the path of this checkout."""
+    with tarfile.open(file, "w:xz") as archive:
+        for path in sorted(run.rglob("*")):
+            hidden = any(part.startswith(".") for part in path.relative_to(run).parts)
+            if path.is_file() and not (path.is_symlink() or hidden or path.name == "report.html"):
+                data = path.read_bytes().replace(os.fsencode(HERE.parents[1]), b"/checkout")
+                member = tarfile.TarInfo(str(path.relative_to(run.parent)))
+                member.size = len(data)
+                archive.addfile(member, io.BytesIO(data))
+
+
+def main(names: list[str]) -> None:
+    for name in names or RECORDINGS:
+        if name not in RECORDINGS:
+            sys.exit(f"there is no recording {name!r}; there are: {', '.join(RECORDINGS)}")
+        with tempfile.TemporaryDirectory(prefix=PREFIX) as folder, contextlib.chdir(folder):
+            RECORDINGS[name]()
+            _pack(Path("results/latest").resolve(), RECORDED / f"{name}.tar.xz")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

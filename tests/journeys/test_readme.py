@@ -1,0 +1,101 @@
+"""Each recipe of the README works when you type it line after line, in an empty folder.
+
+A recipe is a block of commands.  Only times and counts are changed here.  Lines that need `make` or the reader's own
+hosts are not run; `tests/test_docs.py` parses them, and all others too.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import signal
+import subprocess
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from tests.ending import until_it_ends
+from tests.harness.campaigns import ONETHRONE
+
+README = (Path(__file__).parents[2] / "README.md").read_text(encoding="utf-8")
+RECIPES = [
+    [shlex.join(shlex.split(line, comments=True)[1:]) for line in block.splitlines()]
+    for block in re.findall(r"^```console\n(.*?)^```", README, re.MULTILINE | re.DOTALL)
+    if "$ onethrone " in block
+]
+
+FAST_SERVER = "--set tick_ms=200 --set max_notification_interval_ms=500 --time-limit 20"
+SHORTER = {
+    r"run --hosts \S+ (?!--system)|run --hosts \S+$": FAST_SERVER,
+    r"simulate .*--seeds": "--seeds 0:2 --no-explain",
+    r"simulate .*--until": "--until 1s",
+    r"explore": "--until 1s",
+    r"shrink": "--runs 20 --no-explain",
+    r"bisect": "--runs 1",
+    r"campaign .*--for": "--for 2s",
+    r"failover": "--rounds 1",
+    r"serve": "--port 0",
+}
+"""Options to append to the lines that begin like this; the last value of an option counts."""
+
+LONG = re.compile(r"containers:|bisect|failover|preflight")
+"""Recipes that take minutes however short they are made."""
+
+FAILING = re.compile(r"--bug|pysyncobj@0.3.14|--schedule results/bug")
+"""Lines that have to find a broken promise."""
+
+
+def type_in(line: str, folder: Path) -> None:
+    """Run a line; it has to end as the README says, and to print each folder that it made."""
+    more = [options for start, options in SHORTER.items() if re.match(f"onethrone (?:{start})", line)]
+    words = shlex.split(" ".join([line, *more]).replace("YESTERDAY", "latest"))[1:]
+    before = set(folder.glob("results/*/2*/"))
+    with subprocess.Popen(
+        [*ONETHRONE, *words], cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    ) as process:
+        if words[0] == "serve":
+            browse(process, before)
+        stdout, stderr = until_it_ends(process, 900)
+    # So short a run or search may prove nothing, and be unknown.
+    codes = (1,) if FAILING.search(line) else (0,) if words[0] in ("replay", "shrink", "serve") else (0, 2)
+    assert process.returncode in codes, f"{line}\n{stdout}{stderr}"
+    for made in set(folder.glob("results/*/2*/")) - before:
+        assert str(made.relative_to(folder)) in stdout, line
+
+
+def browse(server: subprocess.Popen[str], runs: set[Path]) -> None:
+    """Find the runs on the first page, and press Ctrl-C."""
+    assert server.stderr is not None
+    try:
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(server.stderr.readline().split()[-1], timeout=60) as answer:
+            page = answer.read().decode()
+        assert runs
+        assert all(run.name in page for run in runs)
+    finally:
+        server.send_signal(signal.SIGINT)
+
+
+def case(recipe: list[str]) -> object:
+    marks = [pytest.mark.long_journey] if LONG.search(" ".join(recipe)) else []
+    return pytest.param(recipe, id="-".join(line.split()[1] for line in recipe), marks=marks)
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("recipe", [case(recipe) for recipe in RECIPES])
+def test_a_recipe_works_line_after_line(recipe: list[str], tmp_path: Path) -> None:
+    studied: dict[str, Path] = {}
+    for line in recipe:
+        for link in re.findall(r"results/\S*latest", line):
+            target = (tmp_path / link).resolve()
+            assert studied.setdefault(link, target) == target, f"an earlier line moved {link}"
+        if " -F " not in line:
+            type_in(line, tmp_path)
+    if list(tmp_path.glob("results/latest")):
+        ended = subprocess.run([*ONETHRONE, "check", "results/latest"], cwd=tmp_path, timeout=300, check=False)
+        assert ended.returncode in (0, 1, 2), "results/latest is always something that `check` accepts"
+
+
+def test_every_command_line_of_the_readme_is_in_a_recipe() -> None:
+    assert sum(map(len, RECIPES)) == README.count("\n$ onethrone ") > 10

@@ -1,0 +1,272 @@
+"""Every command that takes a run, on every kind of run, does what `table.md` says."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from collections.abc import Callable, Iterator
+from functools import cache
+from pathlib import Path
+from typing import Any, NamedTuple, NoReturn
+
+import click
+import pytest
+
+from checker.history import read
+from checker.verdict import check
+from harness.cli.export import FORMATS
+from harness.cli.onethrone import onethrone as program
+from harness.cli.options import RunPath
+from harness.serve.server import serving
+from tests.harness.serving import get
+from tests.journeys import record
+from tests.journeys.command import Ended, onethrone
+from tests.journeys.kinds import KINDS, QUICKLY
+
+# ---- the page --------------------------------------------------------------------------------------------------------
+
+
+def rows_of(page: Path) -> Iterator[dict[str, str]]:
+    """The rows of all tables of a Markdown page, each by the headings of its table."""
+    for table in re.findall(r"(?:^\|.*\n)+", page.read_text(encoding="utf-8"), re.MULTILINE):
+        headings, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines())
+        yield from (dict(zip(headings, row, strict=True)) for row in rows)
+
+
+ROWS = list(rows_of(Path(__file__).with_name("table.md")))
+ERRORS = {row["reason"]: row["the error says"] for row in ROWS if "reason" in row}
+CODES = {row["kind"]: ("valid", "invalid", "unknown").index(row["verdict"]) for row in ROWS if "verdict" in row}
+CELLS = {
+    (row["kind"], column): cell
+    for row in ROWS
+    for column, cell in row.items()
+    if "kind" in row and column not in ("kind", "verdict")
+}
+
+# ---- the columns: a command line, and what it means that it works ----------------------------------------------------
+
+
+class Run(NamedTuple):
+    """A run of one kind."""
+
+    kind: str
+    path: Path
+    """What commands are given: a folder, or a pack."""
+    home: Path
+    """The working directory in which it was made."""
+
+    @property
+    def code(self) -> int:
+        """The exit code of its verdict."""
+        return CODES[self.kind]
+
+    @property
+    def folder(self) -> Path:
+        return self.path.with_suffix("")
+
+
+def gives_the_verdict(ended: Ended, run: Run) -> None:
+    assert ended.expect(run.code).stdout.startswith(("Valid", "Invalid", "Unknown")[run.code])
+
+
+def writes_a_page(ended: Ended, run: Run) -> None:
+    assert ended.expect(0).json["valid"] == (True, False, "unknown")[run.code]
+    assert Path(ended.json["report"]).read_text(encoding="utf-8").rstrip().endswith("</html>")
+
+
+def prints_markdown(ended: Ended, run: Run) -> None:
+    headline = ended.expect(0).stdout.partition("\n")[0]
+    assert re.match(("## Valid", "## (Invalid|.*broken)", "## Unknown")[run.code], headline)
+
+
+def keeps_the_verdict_when_unpacked(ended: Ended, run: Run) -> None:
+    folder = onethrone("unpack", ended.expect(0).stdout.strip()).expect(0).stdout.strip()
+    gives_the_verdict(onethrone("check", folder), run)
+
+
+def exports_every_op(ended: Ended, run: Run) -> None:
+    ended.expect(0)
+    assert Path("out").read_text(encoding="utf-8").count(":index ") == len(list(read(run.folder)))
+
+
+def exports_a_trace(ended: Ended, run: Run) -> None:
+    ended.expect(0)
+    assert any(event["ph"] in "XB" for event in json.loads(Path("out").read_bytes())["traceEvents"])
+
+
+def exports_vector_clocks(ended: Ended, run: Run) -> None:
+    ended.expect(0)
+    assert re.search(r'\{"n\d": ?\d+, ?"n\d": ?\d+', Path("out").read_text(encoding="utf-8"))
+
+
+def finds_no_difference(ended: Ended, run: Run) -> None:
+    ended.expect(0)
+
+
+def simulates_it(ended: Ended, run: Run) -> None:
+    """A simulated run comes out the same.  Any other gets a verdict, and so do its faults in other worlds."""
+    ended.expect(0, 1, 2)
+    if (run.folder / "simulated.json").exists():
+        assert (ended.folder / "history.jsonl").read_bytes() == (run.folder / "history.jsonl").read_bytes()
+    else:
+        assert ended.json["seeds"] == 2
+    assert (ended.code == 1) == (run.code == 1)
+
+
+def breaks_the_same_promise(ended: Ended, run: Run) -> None:
+    """For a shrink in the simulator, or on hosts."""
+    small = ended.expect(0).folder
+    assert ended.json["promise"] in check(run.folder).broken
+    assert ended.json["promise"] in check(small / "failing" if (small / "failing").exists() else small).broken
+    assert ended.json["faults"] <= ended.json["faults_before"]
+
+
+def shows_its_faults(ended: Ended, run: Run) -> None:
+    for fault in json.loads((run.folder / "schedule.json").read_bytes())["faults"]:
+        assert re.search(rf"\b{fault['id']}\b", ended.expect(0).stdout)
+    assert not Path("results").exists()
+
+
+def runs_it_again(ended: Ended, run: Run) -> None:
+    """Hosts never behave the same twice, so a failure may not come again.  But a correct server stays correct."""
+    again = ended.expect(0, 2, *([1] if run.code == 1 else [])).folder
+    faults = [json.loads((folder / "schedule.json").read_bytes())["faults"] for folder in (again, run.folder)]
+    assert faults[0] == faults[1]
+
+
+def tries_both_releases(ended: Ended, run: Run) -> None:
+    assert len(list(ended.expect(0, 2).folder.glob("**/2*/history.jsonl*"))) >= 2
+
+
+class Column(NamedTuple):
+    line: str
+    """RUN stands for the run."""
+    works: Callable[[Ended, Run], None]
+
+
+COLUMNS = {
+    "check": Column("check RUN", gives_the_verdict),
+    "report": Column("report RUN --json", writes_a_page),
+    "markdown": Column("report RUN --to md", prints_markdown),
+    "pack": Column("pack RUN", keeps_the_verdict_when_unpacked),
+    "edn": Column("export RUN --to edn --out out", exports_every_op),
+    "perfetto": Column("export RUN --to perfetto --out out", exports_a_trace),
+    "shiviz": Column("export RUN --to shiviz --until 5 --out out", exports_vector_clocks),
+    "compare": Column("compare RUN RUN", lambda ended, run: ended.expect(0, 2) and None),
+    "replay": Column("replay RUN", finds_no_difference),
+    "simulate": Column(f"simulate --schedule RUN {' '.join(QUICKLY)}", simulates_it),
+    "shrink": Column(f"shrink RUN --runs 3 {' '.join(QUICKLY)}", breaks_the_same_promise),
+    "dry-run": Column("run --schedule RUN --dry-run", shows_its_faults),
+    "run": Column("run --schedule RUN --json", runs_it_again),
+    "bisect": Column("bisect RUN --versions RELEASES --runs 1 --json", tries_both_releases),
+}
+
+RELEASES = {"many groups": "2.12.3,2.12.4"}
+"""For `bisect`; those of pysyncobj for all other kinds."""
+
+TAKE_NO_RUN = {"explore", "campaign", "failover", "preflight", "lab", "hosts", "heal", "images", "system", "completion"}
+
+# ---- the cells -------------------------------------------------------------------------------------------------------
+
+IN_CI = [("attached", "dry-run"), ("TOML system", "run")]
+"""Cells on hosts that `make test` follows to the end.  It does so for our own server in `test_readme.py`."""
+
+ASKED_FOR_HOSTS = 97
+
+
+@pytest.fixture(scope="module")
+def make(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Run]:
+    """The run of a kind, made once."""
+
+    @cache
+    def make(kind: str) -> Run:
+        home = tmp_path_factory.mktemp("home")
+        with contextlib.chdir(home):
+            return Run(kind, KINDS[kind](), home)
+
+    return make
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def cells(*wanted: str, but: tuple[str, ...] = ()) -> list[tuple[str, str]]:
+    return [key for key, cell in CELLS.items() if cell in wanted and key[1] not in but]
+
+
+def command(column: str, run: Run) -> Ended:
+    values = {"RUN": str(run.path), "RELEASES": RELEASES.get(run.kind, "0.3.14,0.3.16")}
+    words = [values.get(word, word) for word in COLUMNS[column].line.split()]
+    if column == "simulate" and not (run.folder / "simulated.json").exists():
+        words += ["--seeds", "0:2"]
+    return onethrone(*words)
+
+
+@pytest.mark.parametrize(("kind", "column"), cells("works", but=("serve",)))
+def test_it_works(kind: str, column: str, make: Callable[[str], Run]) -> None:
+    COLUMNS[column].works(command(column, make(kind)), make(kind))
+
+
+@pytest.mark.parametrize("kind", [kind for kind, column in cells("works") if column == "serve"])
+def test_it_is_served(kind: str, make: Callable[[str], Run]) -> None:
+    run = make(kind)
+    onethrone("report", run.path).expect(0)  # recordings have none
+    path = run.folder.relative_to(run.home)
+    with serving(run.home) as server:
+        assert f"/r/{path}" in get(server, "/").body
+        assert get(server, f"/r/{path}/").status == 200
+        assert get(server, f"/r/{path}/report.html").headers["content-type"].startswith("text/html")
+
+
+@pytest.mark.parametrize(("kind", "column"), cells(*ERRORS))
+def test_it_is_refused(kind: str, column: str, make: Callable[[str], Run]) -> None:
+    ended = command(column, make(kind)).expect(254)
+    assert ERRORS[CELLS[kind, column]] in ended.stderr
+    assert list(Path().iterdir()) == []
+
+
+@pytest.mark.parametrize(("kind", "column"), [key for key in cells("hosts") if key not in IN_CI])
+def test_it_asks_for_hosts(kind: str, column: str, make: Callable[[str], Run], monkeypatch: pytest.MonkeyPatch) -> None:
+    def stop(*_: Any, **__: Any) -> NoReturn:
+        raise SystemExit(ASKED_FOR_HOSTS)
+
+    monkeypatch.setattr("harness.runs.run.cluster", stop)
+    command(column, make(kind)).expect(ASKED_FOR_HOSTS)
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(
+    ("kind", "column"),
+    [pytest.param(*key, marks=[] if key in IN_CI else pytest.mark.long_journey) for key in cells("hosts")],
+)
+def test_it_works_on_hosts(kind: str, column: str, make: Callable[[str], Run]) -> None:
+    run = make(kind)
+    with record.usurpers(run.home) if kind == "attached" else contextlib.nullcontext():
+        COLUMNS[column].works(command(column, run), run)
+
+
+# ---- nothing is missing from the table -------------------------------------------------------------------------------
+
+
+def test_every_kind_has_a_cell_in_every_column() -> None:
+    assert set(CELLS) == {(kind, column) for kind in KINDS for column in (*COLUMNS, "serve")}
+    assert set(CELLS.values()) == {"works", "hosts", *ERRORS}
+
+
+def test_every_command_has_a_column_or_takes_no_run() -> None:
+    context = click.Context(program)
+    with_cells = {column.line.split()[0] for column in COLUMNS.values()} | {"serve", "unpack"}
+    assert set(program.list_commands(context)) == with_cells | TAKE_NO_RUN
+    for name in TAKE_NO_RUN:
+        found = program.get_command(context, name)
+        assert found is not None
+        for each in found.commands.values() if isinstance(found, click.Group) else [found]:
+            assert not [param.name for param in each.params if isinstance(param.type, RunPath)], name
+    assert set(FORMATS) <= set(COLUMNS)
+
+
+def test_every_recording_can_be_made_again() -> None:
+    assert {file.name for file in record.RECORDED.iterdir()} == {f"{name}.tar.xz" for name in record.RECORDINGS}
