@@ -39,6 +39,14 @@ SHORTER = {
 }
 """Options to append to the lines that begin like this; the last value of an option counts."""
 
+SHORTER_NIGHT = {
+    "# limit_s = 60.0": "limit_s = 20.0",
+    "tick_ms = 500": "tick_ms = 200",
+    "max_notification_interval_ms = 1000": "max_notification_interval_ms = 500",
+    "batch = 1000": "batch = 4",
+}
+"""Changes to the plan that `campaign --init` writes: a campaign finishes the runs that it has begun."""
+
 LONG = re.compile(r"containers:|bisect|failover|preflight")
 """Recipes that take minutes however short they are made."""
 
@@ -60,8 +68,18 @@ def type_in(line: str, folder: Path) -> None:
     # So short a run or search may prove nothing, and be unknown.
     codes = (1,) if FAILING.search(line) else (0,) if words[0] in ("replay", "shrink", "serve") else (0, 2)
     assert process.returncode in codes, f"{line}\n{stdout}{stderr}"
+    if "--init" in words:
+        shorten(folder / words[-1])
     for made in set(folder.glob("results/*/2*/")) - before:
         assert str(made.relative_to(folder)) in stdout, line
+
+
+def shorten(plan: Path) -> None:
+    text = plan.read_text()
+    for long, short in SHORTER_NIGHT.items():
+        assert long in text
+        text = text.replace(long, short)
+    plan.write_text(text)
 
 
 def browse(server: subprocess.Popen[str], runs: set[Path]) -> None:

@@ -133,6 +133,11 @@ def runs_it_again(ended: Ended, run: Run) -> None:
     again = ended.expect(0, 2, *([1] if run.code == 1 else [])).folder
     faults = [json.loads((folder / "schedule.json").read_bytes())["faults"] for folder in (again, run.folder)]
     assert faults[0] == faults[1]
+    assert "--trust" not in onethrone("run", "--schedule", again, "--dry-run").expect(0).stdout, "it was made here"
+
+
+def finds_nothing_worse(ended: Ended, run: Run) -> None:
+    ended.expect(0, 2)
 
 
 def tries_both_releases(ended: Ended, run: Run) -> None:
@@ -153,7 +158,7 @@ COLUMNS = {
     "edn": Column("export RUN --to edn --out out", exports_every_op),
     "perfetto": Column("export RUN --to perfetto --out out", exports_a_trace),
     "shiviz": Column("export RUN --to shiviz --until 5 --out out", exports_vector_clocks),
-    "compare": Column("compare RUN RUN", lambda ended, run: ended.expect(0, 2) and None),
+    "compare": Column("compare RUN RUN", finds_nothing_worse),
     "replay": Column("replay RUN", finds_no_difference),
     "simulate": Column(f"simulate --schedule RUN {' '.join(QUICKLY)}", simulates_it),
     "shrink": Column(f"shrink RUN --runs 3 {' '.join(QUICKLY)}", breaks_the_same_promise),
@@ -169,7 +174,7 @@ TAKE_NO_RUN = {"explore", "campaign", "failover", "preflight", "lab", "hosts", "
 
 # ---- the cells -------------------------------------------------------------------------------------------------------
 
-IN_CI = [("attached", "dry-run"), ("TOML system", "run")]
+IN_CI = [("attached", "dry-run"), ("attached", "run")]
 """Cells on hosts that `make test` follows to the end.  It does so for our own server in `test_readme.py`."""
 
 ASKED_FOR_HOSTS = 97
@@ -202,6 +207,8 @@ def command(column: str, run: Run) -> Ended:
     words = [values.get(word, word) for word in COLUMNS[column].line.split()]
     if column == "simulate" and not (run.folder / "simulated.json").exists():
         words += ["--seeds", "0:2"]
+    if words[0] in ("run", "shrink", "bisect") and not run.kind.endswith("untrusted"):
+        words += ["--trust", "--yes-i-own-these-hosts"]
     return onethrone(*words)
 
 

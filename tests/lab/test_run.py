@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -19,6 +20,7 @@ from checker.history import Op, read
 from checker.verdict import check
 from harness.hosts.provision.lab import Lab
 from tests.ending import until_it_ends
+from tests.journeys.record import unpack
 
 SCHEDULES = Path(__file__).with_name("schedules")
 ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
@@ -123,7 +125,9 @@ def run_with(bug: str, schedule: str, folder: Path) -> Path:
 
 @pytest.fixture(scope="module")
 def failing(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return run_with("half-quorum", "kill-all.json", tmp_path_factory.mktemp("failing"))
+    """A recorded run with the bug half-quorum.  The README's recipe makes a new one (tests/journeys)."""
+    with contextlib.chdir(tmp_path_factory.mktemp("failing")):
+        return unpack("own-server")
 
 
 def broken(run: Path) -> set[str]:

@@ -1,0 +1,50 @@
+"""A command names the folder that it made, however it ends, and `results/latest` stays something that can be checked.
+
+`test_readme.py` checks the first for commands that succeed.
+"""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any, NoReturn
+
+import pytest
+
+from harness import HarnessError
+from tests.journeys.command import onethrone
+from tests.journeys.record import unpack
+
+ON_HOSTS = {
+    "run": "run --hosts lab:3",
+    "shrink": "shrink RUN --trust",
+    "bisect": "bisect RUN --trust --versions 1,2 --install 'true {version}'",
+    "failover": "failover --hosts lab:3",
+    "preflight": "preflight --hosts lab:3",
+}
+
+
+@pytest.mark.parametrize("error", [HarnessError("no hosts today"), KeyboardInterrupt()], ids=["error", "Ctrl-C"])
+@pytest.mark.parametrize("command", ON_HOSTS)
+def test_a_command_that_gets_no_hosts_names_each_folder_that_it_leaves(
+    command: str, error: BaseException, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: Any, **__: Any) -> NoReturn:
+        raise type(error)(*error.args)
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("harness.runs.run.cluster", fail)
+    run = unpack("toml-system")
+    ended = onethrone(*shlex.split(ON_HOSTS[command].replace("RUN", str(run))), "--json", "--quiet").expect(255)
+    left = set(tmp_path.glob("results/*/2*")) - {run}
+    if left or isinstance(error, HarnessError):
+        assert left == {ended.folder}
+        assert ended.json["folder"] in ended.stderr
+    assert not Path("results/latest").is_symlink()
+    assert not Path("results/current").is_symlink()
+
+
+def test_a_refusal_names_no_folder_that_was_there_before(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    ended = onethrone("shrink", unpack("own-server"), "--out", "results", "--json").expect(254)
+    assert "folder" not in ended.json
