@@ -5,16 +5,44 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+import msgspec
+
 from checker.availability import Availability
 from checker.counted import counted
 from checker.history import History
 from checker.names import LIVENESS, ORDER, REPORTED
 from checker.promises.base import Reason, Result, Valid, seconds
 from checker.vacuity import Happened
-from checker.vocabulary import FOR_REPORTS
+from checker.vocabulary import FOR_REPORTS, Bound
 
 LABELS = {"longest_without_leader_s": "longest wait", "longest_leaderless_s": "longest without a leader"}
 """The figures of `convergence` whose keys do not say what they are.  The first key is older than the second."""
+
+
+class Longest(msgspec.Struct, frozen=True):
+    """The two figures of every summary, for one run or for many."""
+
+    leaderless_s: Bound = 0.0
+    """The longest real time without a leader, whatever caused it."""
+    wait_s: Bound | None = None
+    """The longest wait that `convergence` judged; None where it is not judged."""
+
+    @classmethod
+    def of(cls, convergence: Result) -> Longest:
+        stats = convergence.stats
+        wait_s = stats.get("longest_without_leader_s") if convergence.judged else None
+        return cls(stats.get("longest_leaderless_s", 0.0), wait_s)
+
+    def __or__(self, other: Longest) -> Longest:
+        """The greater of each figure."""
+        waits = [wait_s for wait_s in (self.wait_s, other.wait_s) if wait_s is not None]
+        return Longest(max(self.leaderless_s, other.leaderless_s), max(waits, default=None))
+
+    @property
+    def sentence(self) -> str:
+        """Empty if nothing was measured."""
+        judged = "" if self.wait_s is None else f"; longest judged wait: {self.wait_s} s"
+        return f"Longest time without a leader: {self.leaderless_s} s{judged}." if self != Longest() else ""
 
 
 def label(promise: str, figure: str) -> str:
@@ -45,7 +73,7 @@ def summarize(
     else:
         head = _valid("What it claims held" if seen else "Valid", _held(results), unjudged, happened)
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
-    parts = [_leaderless(results["convergence"]), untested and f"Not tested: {untested}."]
+    parts = [Longest.of(results["convergence"]).sentence, untested and f"Not tested: {untested}."]
     if seen:
         broken = f"{_listed([result.name for result in seen])} broke, which the system does not claim"
         first = f"{seen[0].violations[0].message}."
@@ -86,14 +114,6 @@ def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
     had_leaders = times.get("longest_leaderless_s", 0) <= times.get("bound_s", 0)
     ignored = ("evidence", "convergence") if had_leaders else ("evidence",)
     return [r for r in results.values() if not r.judged and r.valid is False and r.name not in ignored]
-
-
-def _leaderless(convergence: Result) -> str:
-    if not convergence.stats:
-        return ""
-    real = f"Longest time without a leader: {convergence.stats['longest_leaderless_s']} s"
-    judged = f"; longest judged wait: {convergence.stats['longest_without_leader_s']} s" if convergence.judged else ""
-    return f"{real}{judged}."
 
 
 def _held(results: Mapping[str, Result]) -> list[str]:

@@ -67,6 +67,11 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return next((dict(result.stats["account_s"]) for result in self.results if "account_s" in result.stats), {})
 
     @property
+    def longest(self) -> summary.Longest:
+        """The longest real time without a leader, and the longest judged wait."""
+        return next((summary.Longest.of(r) for r in self.results if r.name == "convergence"), summary.Longest())
+
+    @property
     def violations(self) -> list[Violation]:
         """All violations of the judged promises, by time."""
         return sorted(

@@ -193,6 +193,7 @@ class _Batch:
             kept = self._keep(recipe, _UNKNOWN) if short else ""
             found.unknowns.append(Trouble(core or run.verdict.summary, run.seed, kept))
         if not job.bug:
+            found.longest = run.verdict.longest
             with optional(f"the coverage of seed {run.seed} cannot be counted"):
                 found.coverage = covered(run.ops, job, run.seed)
             if short:

@@ -14,10 +14,10 @@ is behind the highest (0, 1, or 2 and more), and what is left of the links:
 
     1 leading broadcast, 2 following broadcast, 1 LOOKING -1, 1 down | clean 4+1
 
-*Elections.*  A stretch without a leader is one in which there was a healthy majority (the one of `convergence`), and no
-leader of it was followed by a quorum.  It is put down to the last thing that the nemesis did before the stretch
-began: "kill" (the fault came into force), "kill over" (it ended), or "start".  Lengths go into bins of a twentieth of a
-decade, so that a night of them is some hundred numbers; what a quantile gives is right within 6 %.
+*Elections.*  An election is a time in which there was a healthy majority and the group had no leader, by the account of
+time (`checker.account`).  It is put down to the last thing that the nemesis did before it began: "kill" (the fault came
+into force), "kill over" (it ended), or "start".  Lengths go into bins of a twentieth of a decade, so that a night of
+them is some hundred numbers; what a quantile gives is right within 6 %.
 
 Where a run has many groups, the states and elections are those of one: the last that was made before the faults.
 
@@ -37,6 +37,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from checker.account import Account
 from checker.availability import Availability
 from checker.conversion import typed
 from checker.history import Op, Ordered, read
@@ -184,9 +185,10 @@ class _Reading:
         self.found = Coverage()
         self.run: RunOp | None = None
         self.world: Availability | None = None
+        self._account: Account
         self._asked: dict[str, tuple[list[str], str]] = {}
         """Fault -> the states of its victims when it was asked for, and on which side of it the leader was."""
-        self._after = "start"
+        self._after = self._verified = "start"
         self._without: tuple[int, str] | None = None
         """Since when a healthy majority has had no leader, and after what."""
         self._state = ""
@@ -205,12 +207,14 @@ class _Reading:
         if isinstance(op.value, RunOp):
             self.run = op.value
             self.world = Availability(op.value)
+            self._account = Account(self.world)
             return
         world = self.world
         assert world is not None
         if op.process == "nemesis" and raw.get("step") == "start" and op.type == "invoke":
             self._ask(raw)
         world.feed(op)
+        self._account.feed(op)
         if op.process == "nemesis":
             self._nemesis(op, raw)
         elif isinstance(op.value, State):
@@ -257,8 +261,10 @@ class _Reading:
     def _nemesis(self, op: Op, raw: dict[str, Any]) -> None:
         if raw.get("step") == "arm":
             return  # it waits for its event
+        # From its `invoke` on: a killed server may report its end before the kill is verified.
+        self._after = self._verified if op.type == "fail" else op.f if raw.get("step") == "start" else f"{op.f} over"
         if op.type == "ok":
-            self._after = op.f if raw.get("step") == "start" else f"{op.f} over"
+            self._verified = self._after
         if raw.get("step") != "start" or op.type == "invoke":
             return
         states, side = self._asked.pop(str(raw.get("fault")), ([], ""))
@@ -313,14 +319,10 @@ class _Reading:
             self._reigns[host] = state.epoch
 
     def _elect(self, op: Op) -> None:
-        world = self.world
-        assert world is not None
-        majority = world.majority
-        led = majority is not None and any(
-            leader in majority and world.quorums.of(world.sids([v for v in majority if world.follows(v, leader)]))
-            for leader in world.leading
-        )
-        if majority is not None and not led:
+        account = self._account
+        running = account.world.majority is not None and account.state is not None
+        led = running and account.leaderless_since is None
+        if running and not led:
             if self._without is None:
                 self._without = (op.time, self._after)
         elif self._without is not None:

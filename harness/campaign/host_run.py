@@ -72,6 +72,8 @@ def _count(verdict: Verdict, plan: CampaignPlan, job: Job, how: str, trouble: Tr
     whole = how == "whole"
     found.judged(verdict.valid if whole or verdict.valid is False else "unknown", cut=how == "cut")
     found.summary = verdict.summary
+    if not job.bug:
+        found.longest = verdict.longest
     found.complaints = verdict.complaints
     found.seconds, found.ops = verdict.run["length_s"], verdict.run["ops"]
     if verdict.valid is False:

@@ -153,7 +153,7 @@ class Books:
         known = self.tally.groups
         runs = Counted(
             found.valid, found.invalid, found.unknown, found.cut, len(found.harness), found.seconds, found.ops,
-            found.bytes, found.groups, complained=int(bool(found.complaints)),
+            found.bytes, found.groups, complained=int(bool(found.complaints)), longest=found.longest,
         )  # fmt: skip
         if found.repeat:
             runs.repeat = [*found.harness, *found.unknowns][0].why

@@ -14,6 +14,7 @@ import msgspec
 from checker.history import NO_JSON
 from checker.promises.base import Valid
 from checker.reported_errors import ReportedError
+from checker.summary import Longest
 from checker.verdict import Verdict
 from harness.campaign.coverage import Coverage
 from harness.campaign.plan import VIOLATION, Setting
@@ -82,6 +83,8 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
     bytes: Amount = 0
     """What is kept of it."""
     coverage: Coverage = msgspec.field(default_factory=Coverage)
+    longest: Longest = Longest()
+    """Of the runs without a planted bug."""
     marks: dict[str, Amount] = {}
     complaints: list[ReportedError] = []
     """What the servers of a run on hosts themselves reported as wrong."""
@@ -118,6 +121,7 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
             mine = getattr(self, name)
             mine += getattr(other, name)[: LISTED_MAX - len(mine)]
         self.coverage.add(other.coverage)
+        self.longest |= other.longest
         for counts, others in ((self.marks, other.marks), (self.groups, other.groups)):
             for name, count in others.items():
                 counts[name] = counts.get(name, 0) + count

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from checker.summary import Longest
 from harness import UsageError
 from harness.campaign import journal
 from harness.campaign.journal import Job, job_of
@@ -48,6 +49,7 @@ class Counted(msgspec.Struct, omit_defaults=True):
     """Of the runs, those whose servers themselves reported errors."""
     repeat: str = ""
     """Why the run is unknown, if that is because of its hosts.  It counts until its repeat does."""
+    longest: Longest = Longest()
 
     @property
     def runs(self) -> int:
@@ -61,6 +63,7 @@ class Counted(msgspec.Struct, omit_defaults=True):
     def add(self, other: Counted) -> None:
         for name in ("valid", "invalid", "unknown", "cut", "harness", "complained", "seconds", "ops", "bytes"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
+        self.longest |= other.longest
 
 
 class Group(msgspec.Struct):

@@ -89,7 +89,11 @@ def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:
         words = _two_parts(f"Invalid: servers themselves reported errors in {number(complained, 'run')}", _COUNTED)
     else:
         words = followed_by(_summary(tally, valid, broken, doubts, groups, expected), errors)
-    words = followed_by(words, f"Repeated because of the hosts: {number(repeated, 'run')}." if repeated else "")
+    words = followed_by(
+        words,
+        tally.total.longest.sentence,
+        f"Repeated because of the hosts: {number(repeated, 'run')}." if repeated else "",
+    )
     return CampaignVerdict(
         valid,
         words,

@@ -7,6 +7,7 @@ from typing import Any
 
 from checker.counted import counted
 from checker.names import rank
+from checker.summary import LABELS, label
 from harness.report.columns import mapping, stat, texts, visible, whole
 from harness.report.faults import FaultRow
 from harness.report.lanes import Reign
@@ -74,7 +75,14 @@ def promise(result: dict[str, Any], why: dict[str, str]) -> dict[str, Any]:
     """`why`: by promise, its bound in words, or why it is not judged."""
     valid = result.get("valid")
     name = str(result.get("name"))
-    stats = [stat(k, v) for k, v in mapping(result.get("stats")).items() if v is not None]
+    figures = dict(mapping(result.get("stats")))
+    account = {f"{state}_s": length_s for state, length_s in mapping(figures.pop("account_s", None)).items()}
+    stats = [
+        (visible(label(name, k)), stat(k, v)[1]) if k in LABELS else stat(k, v)
+        for k, v in (figures | account).items()
+        if v is not None
+    ]
+    unknown = "not tested" if result.get("tested") is False and name != "convergence" else "unknown"
     judged = result.get("judged", True) is not False
     words = visible(why.get(name, ""))
     if words and judged:
@@ -82,7 +90,7 @@ def promise(result: dict[str, Any], why: dict[str, str]) -> dict[str, Any]:
     return {
         "name": visible(name),
         "says": PROMISES.get(name, ""),
-        "word": ("held" if valid else "broken") if isinstance(valid, bool) else "unknown",
+        "word": ("held" if valid else "broken") if isinstance(valid, bool) else unknown,
         "violations": len(result.get("violations") or []) + (whole(result.get("more_violations")) or 0),
         "judged": judged,
         "stats": stats,

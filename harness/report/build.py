@@ -38,7 +38,7 @@ from harness.report.explained import why
 from harness.report.faults import FaultRow, Faults
 from harness.report.groups import GroupRows
 from harness.report.hearing import hearing
-from harness.report.lanes import US, Lane, Reign, leaderless, shared_epochs
+from harness.report.lanes import US, Lane, Reign, shared_epochs, time_elections
 from harness.report.ops import Lines
 from harness.results import files
 
@@ -152,11 +152,13 @@ def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str,
 
     faults = list(found.faults.faults.values())
     reigns = sorted((r for lane in found.lanes.values() for r in lane.reigns()), key=lambda r: r.since)
-    gaps = leaderless(reigns, found.end)
+    hosts = _hosts(found)
+    names = [host["name"] for host in hosts]
+    links, gaps = hearing(history, names, groups.shown, groups.members.get(groups.shown, ()))
+    time_elections(reigns, gaps)
     times_of_faults = [(*fault.possible(found.end), fault.id) for fault in faults if fault.happened]
     for reign in reigns:
         reign.faults = _in_force(times_of_faults, reign.since - reign.empty_before, reign.since)
-    hosts = _hosts(found)
     run = _run(found)
     promises = [promise(result, run["why"]) for result in results]
     violations = violations_of(judged, proofs, {f.id: f for f in faults})
@@ -164,14 +166,12 @@ def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str,
     violations = [violation | causes.of(violation) for violation in violations]
     folder = history if history.is_dir() else history.parent if history.name in NAMES else None
     spans = [_span(v) for v in violations if v["time"] is not None]
-    names = [host["name"] for host in hosts]
     messages = exchanged(folder, names, spans)
     if messages.found is not None:
         for violation in violations[:UNDELIVERED_OF_MAX]:
             if violation["since"] is not None:
                 violation["undelivered"] = undelivered(messages.found, _span(violation), violation["who"])
     drawn = [violation for violation in violations if violation.get("group") in (None, groups.shown)]
-    links = hearing(history, names, groups.shown, groups.members.get(groups.shown, ()))
     return {
         "run": run,
         "verdict": sentence(verdict),
@@ -193,7 +193,7 @@ def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str,
             "gaps": sum(1 for r in reigns[1:] if r.empty_before),
             "none_ns": sum(b - a for a, b in gaps),
             "majority_ns": _longest_of_majority(results),
-            "longest_ns": max((r.empty_before for r in reigns[1:]), default=0),
+            "longest_ns": max((b - a for a, b in gaps), default=0),
             "median_ns": _median([r.empty_before for r in reigns[1:] if r.empty_before]),
         },
         "elections": elections.distribution(reigns, {f.id: visible(f.kind) for f in faults}),

@@ -14,7 +14,7 @@ from typing import Any
 from checker.history import Op
 from harness.report.broken import Judged
 from harness.report.columns import Strings, mapping, stat, texts, visible, whole
-from harness.report.lanes import Lane, Reign, leaderless, shared_epochs
+from harness.report.lanes import Lane, Reign, shared_epochs
 
 GROUPS_MAX = 200
 """Maximum number of groups that have a row."""
@@ -68,7 +68,7 @@ class GroupRows:
         end = max(end, 1)
         for row in self._rows[:GROUPS_MAX]:
             reigns = _reigns(self._lanes[row["key"]], downs)
-            leaderless(reigns, end)
+            _time_between(reigns, end)
             own = [v for v in violations if v["group"] == row["key"] and v["time"] is not None]
             row |= {
                 "members": [visible(host) for host in self.members.get(row["key"], ())],
@@ -89,6 +89,7 @@ def _judged(name: str, about: dict[str, Any]) -> Row:
         "broken": texts(about.get("broken")),
         "epochs": whole(about.get("epochs")) or 0,
         "longest_s": stat("", about.get("longest_without_leader_s") or 0)[1],
+        "leaderless_s": stat("", about.get("longest_leaderless_s"))[1],
     }
 
 
@@ -103,6 +104,14 @@ def _reigns(lanes: dict[str, Lane], downs: list[tuple[str, int]]) -> list[Reign]
         lane.finish()
         reigns += lane.reigns()
     return sorted(reigns, key=lambda reign: reign.since)
+
+
+def _time_between(reigns: list[Reign], end: int) -> None:
+    """Writes into each reign how long after the end of all earlier ones it began."""
+    covered = 0
+    for reign in reigns:
+        reign.empty_before = max(0, reign.since - covered)
+        covered = max(covered, end if reign.until is None else reign.until)
 
 
 def _bars(reigns: list[Reign], end: int, most: int) -> list[Row]:

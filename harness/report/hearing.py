@@ -21,6 +21,7 @@ from typing import Any
 
 import msgspec
 
+from checker.account import Account
 from checker.availability import Availability
 from checker.conversion import typed
 from checker.history import HistoryError, ordered, read
@@ -33,37 +34,41 @@ CHANGES_MAX = 60_000
 US = 1_000
 
 
-def hearing(history: Path, hosts: list[str], group: str | None = None, members: Sequence[str] = ()) -> dict[str, Any]:
-    """The columns.  `until` is where they end early, in microseconds, and None otherwise: they go to the run's end.
+def hearing(
+    history: Path, hosts: list[str], group: str | None = None, members: Sequence[str] = ()
+) -> tuple[dict[str, Any], list[tuple[int, int]]]:
+    """The columns, and the times without a leader in the account of time, in nanoseconds of the run.
+
+    `until` is where they end early, in microseconds, and None otherwise: they go to the run's end.
 
     In a run with groups, the majority is that of `group`, which has these `members`.
     """
     place = {host: n for n, host in enumerate(hosts)}
     known = _KnownServer(place)
-    until: int | None = 0
+    until: int | None = None
     run: RunOp | None = None
-    world: Availability | None = None
+    account: Account | None = None
     try:
         for op in ordered(read(history) if group is None else of_group(read(history), group, members)):
             if isinstance(op.process, int) or not typed(op, run):
                 continue
             if isinstance(op.value, RunOp) and run is None:
                 run = op.value
-                world = Availability(run)
-            elif world is not None:
-                before = world.revision
+                account = Account(Availability(run), record=True)
+            elif account is not None:
+                world, before = account.world, account.world.revision
                 world.feed(op)
-                if world.revision != before:
+                account.feed(op)
+                if until is None and world.revision != before:
                     known.look(world)
-                if known.changes > CHANGES_MAX:
-                    until = world.now // US
-                    break
-        else:
-            until = None
+                    until = world.now // US if known.changes > CHANGES_MAX else None
     except (HistoryError, ValueProblem, msgspec.ValidationError):
         # The verdict says what is wrong with such a history; here it ends.
-        until = 0 if world is None else world.now // US
-    return known.columns() | {"until": until}
+        if until is None:
+            until = 0 if account is None else account.world.now // US
+    if account is not None:
+        account.close(account.world.end)
+    return known.columns() | {"until": until}, [] if account is None else account.outages
 
 
 class _KnownServer:

@@ -4,15 +4,15 @@ A lane is the list of a server's transitions in the order of time.  From one tra
 the first one says.  A server that a fault took down without a last word (its whole host was killed) is down from when
 the fault was verified until it reports again.
 
-A *reign* is the time in which one server was an established leader of one epoch.  There is *no leader* while no
-reign lasts.  Two reigns may overlap: a leader that was cut off has not noticed yet that there is a new epoch.  Two
-reigns of different servers in the same epoch are what the first promise forbids.
+A *reign* is the time in which one server was an established leader of one epoch.  Two reigns may overlap: a leader
+that was cut off has not noticed yet that there is a new epoch.  Two reigns of different servers in the same epoch are
+what the first promise forbids.  When there was no leader is for the account of time to say (`checker.account`).
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -207,18 +207,12 @@ class Lane:
         }
 
 
-def leaderless(reigns: Iterable[Reign], end: int) -> list[tuple[int, int]]:
-    """The times, from 0 to `end`, without an established leader; writes into each reign how long that was before."""
-    gaps = []
-    covered = 0
-    for reign in sorted(reigns, key=lambda r: r.since):
-        if reign.since > covered:
-            gaps.append((covered, reign.since))
-            reign.empty_before = reign.since - covered
-        covered = max(covered, end if reign.until is None else reign.until)
-    if covered < end:
-        gaps.append((covered, end))
-    return gaps
+def time_elections(reigns: Iterable[Reign], outages: Sequence[tuple[int, int]]) -> None:
+    """Writes into each reign how long there had been no leader when it began.  `outages`: those times, in order."""
+    for reign in reigns:
+        place = bisect_right(outages, reign.since, key=lambda outage: outage[0]) - 1
+        if place >= 0 and reign.since <= outages[place][1]:
+            reign.empty_before = reign.since - outages[place][0]
 
 
 def shared_epochs(reigns: Iterable[Reign]) -> set[int]:

@@ -18,6 +18,7 @@ import msgspec
 
 from checker.names import REPORTED
 from checker.promises.base import Result, Valid
+from checker.summary import Longest
 from checker.verdict import Verdict
 from harness import UsageError
 from harness.plan.schema import Plan, host_names
@@ -89,6 +90,7 @@ class Preflight(msgspec.Struct, frozen=True, kw_only=True):
     faults: list[FaultCost]
     run: str
     """The folder of the run."""
+    longest: Longest = Longest()
 
 
 class PreparedRun(NamedTuple):
@@ -177,13 +179,14 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
         promises=promises,
         faults=costs,
         run=run,
+        longest=verdict.longest,
     )
 
 
 def _held(result: Result) -> PromiseHeld:
     if not result.judged:
         return PromiseHeld(result.name, "not promised", PROMISES[result.name])
-    if not result.tested:
+    if result.status == "not tested":
         return PromiseHeld(result.name, "not tested", "; ".join(result.reasons))
     held: dict[Valid, Held] = {True: "yes", False: "no", "unknown": "unknown"}
     first = result.violations[0].message if result.violations else "; ".join(result.reasons)
@@ -213,7 +216,7 @@ def table(found: Preflight) -> str:
     ]
     return "\n".join(
         [
-            f"{found.summary}.  {found.system}, {found.hosts} servers.",
+            f"{found.summary}.  {found.system}, {found.hosts} servers.  {found.longest.sentence}".rstrip(),
             "",
             *_aligned([("promise", "held", ""), *promises]),
             "",

@@ -34,7 +34,8 @@ def find(recipe: RunRecipe, ops: Sequence[Op], violation: Violation) -> tuple[Ru
     """
     for other, how in _nearest(recipe, ops, violation):
         passing = other.run()
-        if next(one.valid for one in passing.verdict.results if one.name == violation.promise) is not True:
+        result = next(one for one in passing.verdict.results if one.name == violation.promise)
+        if result.status not in ("valid", "not tested"):
             continue
         found = first_difference(ops, passing.ops, how)
         if found is not None:

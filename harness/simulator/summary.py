@@ -15,6 +15,10 @@ NEVER_SHOWN_MAX = 8
 
 
 def summary(tally: SweepTally) -> str:
+    return f"{_verdict(tally)} {tally.longest.sentence}".rstrip()
+
+
+def _verdict(tally: SweepTally) -> str:
     runs = f" ({counted(tally.simulations, 'run')})" if tally.simulations > tally.runs else ""
     seen = f"{counted(tally.runs, 'seed')}{runs}, {length(tally.seconds)} of simulated time"
     if tally.valid is False:

@@ -38,6 +38,7 @@ from typing import Any, NamedTuple
 from checker.counted import counted
 from checker.groups import combine
 from checker.promises.base import Valid
+from checker.summary import Longest
 from harness.runs import signals
 from harness.simulator.branching import RunRecipe
 from harness.simulator.guided import search as guided
@@ -102,6 +103,7 @@ class SeedEnded(NamedTuple):
     """Of the run that decided a guided search which is not valid."""
     codes: tuple[str, ...] = ()
     """Of its violations, each once."""
+    longest: Longest = Longest()
 
 
 class PausedSearch(NamedTuple):
@@ -167,7 +169,10 @@ def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedEnded | Pau
     for recipe, run in runs:
         reached.update(run.reached)
         worst = worst._replace(
-            runs=worst.runs + 1, seconds=worst.seconds + run.seconds, messages=worst.messages + run.messages
+            runs=worst.runs + 1,
+            seconds=worst.seconds + run.seconds,
+            messages=worst.messages + run.messages,
+            longest=worst.longest | run.verdict.longest,
         )
         valid, why = counts_as(run)
         if combine((worst.valid, valid)) != worst.valid:
@@ -199,6 +204,7 @@ class SweepTally:
     """How the guided searches that are under way would end now.  No other field counts them yet."""
     seconds: float = 0.0
     messages: int = 0
+    longest: Longest = field(default_factory=Longest)
     core_s: float = 0.0
     """What the workers took of their cores' time."""
     wall_s: float = 0.0
@@ -232,6 +238,7 @@ class SweepTally:
             self.simulations += ended.runs
             self.seconds += ended.seconds
             self.messages += ended.messages
+            self.longest |= ended.longest
             self.broken.update(ended.broken)
             self.codes.update(ended.codes)
             if ended.valid is not True:

@@ -59,14 +59,14 @@ def killed() -> Story:
     return story
 
 
-def test_a_round_lasts_from_the_fault_to_the_next_established_leader() -> None:
+def test_a_round_lasts_from_the_fault_until_a_quorum_follows_a_leader() -> None:
     story = killed()
     story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
     story.create(20, at=3.2)
     story.create(21, at=19.9)
     found = only_round(story)
     assert (found.outcome, found.at_s) == ("led", 2.005)
-    assert found.without_leader_ms == pytest.approx(1015)  # from when the host began until the quorum's acknowledgement
+    assert found.without_leader_ms == pytest.approx(1045)  # from when the host began until a quorum follows
     assert found.without_writes_ms == pytest.approx(16_700)
     assert found.quiet_ms == pytest.approx(100)
 
@@ -76,7 +76,7 @@ def test_a_leader_for_which_the_others_waited_returns_with_the_end_of_its_fault(
     story.fault("f1", "pause", [{"paused": ["n3"]}], begin=2.0, end=3.0, targets=["n3"])
     found = only_round(story)
     assert found.outcome == "led"
-    assert found.without_leader_ms == pytest.approx(1020)
+    assert found.without_leader_ms == pytest.approx(1000)
 
 
 def test_a_round_that_ended_before_the_bound_proves_no_missing_leader() -> None:
@@ -117,7 +117,7 @@ def test_of_several_elections_in_a_round_the_longest_counts() -> None:
     story.elect("n1", epoch=3, at=6.0)
     found = only_round(story)
     assert found.outcome == "led"
-    assert found.without_leader_ms == pytest.approx(1520)
+    assert found.without_leader_ms == pytest.approx(1550)
 
 
 def test_of_many_groups_the_one_that_was_made_last_is_measured() -> None:
@@ -136,7 +136,7 @@ def test_of_many_groups_the_one_that_was_made_last_is_measured() -> None:
         ops += [made, *(states if group == "all" else story.ops)]
     ops.sort(key=lambda op: (op.f != "run", op.time))
     next(op for op in ops if op.f == "run").value["groups"] = {}
-    assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(2015)
+    assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(2045)
 
 
 def test_an_unverified_fault_measures_nothing() -> None:
@@ -382,4 +382,4 @@ def test_ops_of_a_history_are_read_in_the_order_in_which_things_happened() -> No
     story.end(at=10.0)
     ops: list[Op] = sorted(story.ops, key=lambda op: op.process == "nemesis")
     ops.sort(key=lambda op: op.f in ("end", "phase"))
-    assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(1015)
+    assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(1045)

@@ -16,6 +16,7 @@ from checker.availability import Availability
 from checker.conversion import typed
 from checker.history import ordered, read
 from checker.promises.convergence import bound_ns
+from checker.verdict import check
 from checker.vocabulary import EnsembleSettings, RunOp
 from harness.replay.messages import Exchange, Refusal
 from harness.report import exchanged, ops
@@ -84,13 +85,13 @@ def test_every_reported_state_is_in_the_lanes_and_every_established_leader_reign
 
 
 @pytest.mark.parametrize("two_leaders", [False, True])
-def test_the_throne_is_empty_exactly_when_nobody_reigns(tmp_path: Path, two_leaders: bool) -> None:
-    view = told(a_minute(two_leaders=two_leaders), tmp_path)
-    reigns = view["data"]["reigns"]
-    for t in range(0, view["data"]["end"], 7_001):
-        held = any(a <= t < b for a, b in zip(reigns["a"], reigns["b"], strict=True))
-        empty = any(a <= t < b for a, b in view["data"]["empty"])
-        assert held != empty, t
+def test_the_timeline_has_the_times_without_a_leader_of_the_verdict(tmp_path: Path, two_leaders: bool) -> None:
+    history = a_minute(two_leaders=two_leaders).write(tmp_path / "history.jsonl")
+    verdict = check(history)
+    view = build(history, verdict.to_dict())
+    longest_us = max(until - since for since, until in view["data"]["empty"])
+    assert longest_us / 1e6 == pytest.approx(verdict.longest.leaderless_s, abs=0.001)
+    assert view["data"]["empty"][0][0] > 0  # the time before the first start is ours
 
 
 def test_two_leaders_of_one_epoch_are_marked_and_two_of_different_epochs_are_not(tmp_path: Path) -> None:
@@ -105,7 +106,8 @@ def test_an_epoch_shows_its_votes_its_acks_and_how_long_the_throne_was_empty(tmp
     assert (second["epoch"], second["host"]) == (2, "n4")
     assert second["votes"] == second["acks"] == second["newleader_acks"] == ["2", "3", "4"]
     assert second["faults"] == ["f1"]
-    assert second["empty_before"] == second["since"] - view["reigns"]["rows"][0]["until"]
+    # The first leader was cut off well before it stepped down.
+    assert second["empty_before"] == 1358 * MS > second["since"] - view["reigns"]["rows"][0]["until"]
     assert second["serving"] > second["since"]
     assert second["ended_by"] == "stopped signal 9"
 
@@ -265,7 +267,7 @@ def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_l
     assert "n1, n2, n3 are a healthy majority" in marks[0]["text"]
     assert "9 s" in marks[1]["text"]
     assert {f["kind"]: f["hosts"] for f in violation["faults"]} == {"pause": ["n5"], "stop": ["n4"]}
-    assert silent_leader["leaders"]["longest_ns"] < violation["until"] - violation["since"]
+    assert silent_leader["leaders"]["longest_ns"] == pytest.approx(violation["until"] - violation["since"], abs=1e6)
     assert silent_leader["leaders"]["majority_ns"] == pytest.approx(violation["until"] - violation["since"], abs=1e6)
 
 

@@ -45,7 +45,7 @@ export const changeLane = (by) => {
 let reignAt = -1;
 export const goToReign = (n) => {
   const r = run.reigns[n];
-  const before = run.empty.find(([, b]) => b === r.a);
+  const before = run.empty.find(([a, b]) => a <= r.a && r.a <= b);
   reignAt = n;
   selection.marker = r.a;
   setInstant(r.a);

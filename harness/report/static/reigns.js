@@ -27,7 +27,9 @@ const drawEmpty = (top, wide) => {
     pen.setLineDash([4, 3]);
     pen.strokeRect(x0 + 0.6, top + 0.6, x1 - x0 - 1.2, BAR - 1.2);
     pen.setLineDash([]);
-    const start = Math.max(x0, size.gutter) + 5;
+    // A leader that is cut off is drawn over the beginning, until it steps down.
+    const stale = run.reigns.find((r) => r.a < a && a < r.b);
+    const start = Math.max(stale ? xOf(stale.b) : x0, size.gutter) + 5;
     const room = Math.min(x1, size.width) - start - 3;
     if (room < ROOM_MIN) continue;
     const long = lasting(b - a);

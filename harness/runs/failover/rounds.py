@@ -7,9 +7,9 @@ The model.  A round goes from the start of one fault to that of the next.  Two l
     writes    || || | || |                           | || || | || | || | || ||    || | ||     without writes: c
                           |<----------- c ---------->|
 
-*   *Without a leader* is the longest time without an established leader.  It begins when the leader is lost: when the
-    fault takes it, or its quorum, by the effects that were verified; otherwise when it reports that it no longer leads.
-    It ends when a leader of a higher epoch is established.  A round in which the leader was not lost has 0.
+*   *Without a leader* is the longest such time in the account of time (`checker.account`).  It ends when a quorum
+    follows a leader.  Where the fault itself takes the leader or its quorum, it begins when the first host began the
+    fault.  A round in which the leader was not lost has 0.
 *   *Without writes* is the longest time between two acknowledged writes, of all clients together.  Some time passes
     between two writes also where nothing is wrong (`quiet_ms`).
 
@@ -29,11 +29,12 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
+from checker.account import Account
 from checker.availability import Availability
 from checker.conversion import typed
 from checker.history import HistoryError, Op, ordered, read
 from checker.promises.convergence import bound_ns
-from checker.vocabulary import End, FaultOp, Phase, RunOp, Started, State, ValueProblem
+from checker.vocabulary import End, FaultOp, Phase, RunOp, Started, ValueProblem
 from harness.results.groups import of_measured_group
 
 QUIET_NS = 1_000_000_000
@@ -76,35 +77,22 @@ class RunRounds(NamedTuple):
 class _FaultAim(msgspec.Struct):
     """The fields of a fault's op that the checkers do not validate."""
 
-    targets: list[str] | None = None
     began: dict[str, Annotated[int, msgspec.Meta(gt=-(1 << 62), lt=1 << 62)]] | None = None
 
 
 class _Open:
     """A round that goes on."""
 
-    def __init__(self, fault: str, name: str, began: int, leader: str | None) -> None:
+    def __init__(self, fault: str, name: str, invoked: int) -> None:
         self.fault = fault
         self.name = name
-        self.began = began
-        self.leader = leader
-        """Who leads, or led last."""
+        self.invoked = self.began = self.answered = invoked
         self.verified = False
         self.starved = False
-        self.elected = False
-        """A leader was established since the round began."""
-        self.over_at: int | None = None
-        """When the fault was over."""
-        self.without_since: int | None = None
-        self.longest_ns = 0
 
-    def lose(self, at: int) -> None:
-        self.without_since = at if self.without_since is None else min(at, self.without_since)
-
-    def gain(self, at: int) -> None:
-        if self.without_since is not None:
-            self.longest_ns = max(self.longest_ns, at - self.without_since)
-            self.without_since = None
+    def without_leader_ns(self, since: int, until: int) -> int:
+        """The length that this time without a leader has in the round."""
+        return until - (self.began if since <= self.answered else since)
 
 
 def read_rounds(folder: Path) -> RunRounds:
@@ -131,15 +119,12 @@ class _RoundsReader:
         self._version = ""
         self._run: RunOp | None = None
         self._world: Availability
+        self._account: Account
         self._writes: list[int] = []
         """When each was acknowledged."""
-        self._epoch = -1
-        """The highest epoch that had an established leader."""
-        self._leader: str | None = None
-        """The leader of that epoch."""
         self._open: _Open | None = None
-        self._closed: list[tuple[_Open, int]] = []
-        """Rounds, and when they ended."""
+        self._closed: list[tuple[_Open, int, int, int]] = []
+        """Rounds, when they ended, their longest time without a leader, and how long one had lasted by their end."""
         self._complete = False
 
     def feed(self, op: Op) -> None:
@@ -158,13 +143,11 @@ class _RoundsReader:
         value = op.value
         if type(value) is RunOp:
             self._run, self._world = value, Availability(value)
+            self._account = Account(self._world, record=True)
             return
         if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
             self._close(op.time)
-            targets = msgspec.convert(raw, _FaultAim).targets or ()
-            target = next((host for host in targets if host in self._world.running), None)
-            leader = target if target in self._world.leading else self._leader or target
-            self._open = _Open(str(raw.get("shape") or op.f), str(raw.get("fault")), op.time, leader)
+            self._open = _Open(str(raw.get("shape") or op.f), str(raw.get("fault")), op.time)
         elif type(value) is Phase and value.phase == "majority":
             self._close(op.time)
         elif type(value) is Started:
@@ -172,59 +155,35 @@ class _RoundsReader:
         elif type(value) is End:
             self._complete = _all_arrived(value, self._world.run)
         self._world.feed(op)
+        self._account.feed(op)
         if self._open is not None:
             self._look(self._open, op, raw)
-        if type(value) is State and value.is_established:
-            self._established(op, value.epoch)
 
     def _look(self, round_: _Open, op: Op, raw: dict[str, Any]) -> None:
         """What the op means for the round."""
         round_.starved |= self._world.conditions.starvation.now != 0
-        if type(op.value) is FaultOp:
-            if op.value.step == "stop" and op.type != "invoke":
-                round_.over_at = op.time
-            elif op.type == "ok" and round_.leader is not None:
-                round_.verified = bool(raw.get("evidence"))
-                round_.began = min((msgspec.convert(raw, _FaultAim).began or {}).values(), default=round_.began)
-                if not self._serves(round_.leader):
-                    round_.lose(round_.began)
-        elif op.process == round_.leader and round_.leader not in self._world.leading:
-            round_.lose(op.time)
-
-    def _serves(self, leader: str) -> bool:
-        """Whether the faults that are surely in force leave it running, with a quorum that may hear it."""
-        world = self._world
-        stands = world.running[leader] is False or ("paused", leader) in world.sure
-        return not stands and world.may_have_quorum(leader)
-
-    def _established(self, op: Op, epoch: int | None) -> None:
-        if epoch is not None:
-            if epoch <= self._epoch:
-                return  # a leader that was deposed, and does not know it yet
-            self._epoch = epoch
-        self._leader = str(op.process)
-        if self._open is not None:
-            self._open.gain(op.time)
-            self._open.leader = str(op.process)
-            self._open.elected = True
+        if type(op.value) is FaultOp and op.value.step == "start" and op.type == "ok":
+            round_.verified, round_.answered = bool(raw.get("evidence")), op.time
+            round_.began = min((msgspec.convert(raw, _FaultAim).began or {}).values(), default=round_.began)
 
     def _close(self, now: int) -> None:
         round_, self._open = self._open, None
-        if round_ is None:
-            return
-        if not round_.elected and round_.over_at is not None and round_.leader in self._world.leading:
-            round_.gain(round_.over_at)  # the others waited for it
-        self._closed.append((round_, now))
+        if round_ is not None:
+            outages, since = self._account.outages, self._account.leaderless_since
+            lengths = [round_.without_leader_ns(*outage) for outage in outages if outage[1] > round_.invoked]
+            open_ns = 0 if since is None else round_.without_leader_ns(since, now)
+            self._closed.append((round_, now, max([0, *lengths]), open_ns))
+        self._account.outages.clear()
 
     def finish(self) -> RunRounds:
         self._writes.sort()
         found: dict[str, list[Round]] = {}
-        for round_, ended in self._closed:
-            found.setdefault(round_.fault, []).append(self._round(round_, ended))
+        for round_, *figures in self._closed:
+            found.setdefault(round_.fault, []).append(self._round(round_, *figures))
         return RunRounds(found, self._version)
 
-    def _round(self, round_: _Open, ended: int) -> Round:
-        outcome, at_s = self._outcome(round_, ended), round(round_.began / 1e9, 3)
+    def _round(self, round_: _Open, ended: int, longest_ns: int, open_ns: int) -> Round:
+        outcome, at_s = self._outcome(round_, longest_ns, open_ns), round(round_.began / 1e9, 3)
         if outcome not in ("led", "no leader"):
             return Round(outcome, self._name, at_s, fault=round_.name)
         first = bisect.bisect_left(self._writes, round_.began)
@@ -234,21 +193,20 @@ class _RoundsReader:
             outcome,
             self._name,
             at_s,
-            None if round_.without_since is not None else _ms(round_.longest_ns),
+            None if open_ns else _ms(longest_ns),
             _longest_ms([before[-1], *during, ended]) if before else None,
             _longest_ms(before) if len(before) > 1 else None,
             round_.name,
         )
 
-    def _outcome(self, round_: _Open, ended: int) -> Outcome:
+    def _outcome(self, round_: _Open, longest_ns: int, open_ns: int) -> Outcome:
         if not self._complete:
             return "unknown"
         if not round_.verified:
             return "not verified"
         if round_.starved:
             return "starved"
-        open_ns = 0 if round_.without_since is None else ended - round_.without_since
-        if max(open_ns, round_.longest_ns) > bound_ns(self._world.run):
+        if max(open_ns, longest_ns) > bound_ns(self._world.run):
             return "no leader"
         return "unknown" if open_ns else "led"  # on a busy machine, the next fault may come too early
 

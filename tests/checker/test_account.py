@@ -1,0 +1,394 @@
+"""The account of time: each excuse has a case that it excuses, and one that it must not.
+
+The bound of `convergence` is 3.2 s here, that of `stepping-down` 1.7 s, and the detection time 0.2 s.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from checker import excuses
+from checker.names import CODES
+from checker.verdict import Verdict, check
+from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
+
+BEGIN_S = 3.0
+EVERYONE = ("n1", "n2", "n3")
+
+
+def led(**run: Any) -> Story:
+    story = Story(3, **run)
+    story.elect("n3", epoch=1, at=0.5)
+    story.create(1, at=1.0)
+    story.phase("storm", at=1.5)
+    return story
+
+
+def outage(length_s: float, **run: Any) -> Story:
+    """All three servers are without a leader for this long, with no fault."""
+    story = led(**run)
+    for host in EVERYONE:
+        story.state(host, at=BEGIN_S)
+    story.elect("n3", epoch=2, at=BEGIN_S + length_s - 0.05)
+    return story
+
+
+def judged(story: Story, folder: Path, epoch: int = 2) -> Verdict:
+    """Ends the run well at 100 s: n3 leads this epoch, and n1 is cut off for a while."""
+    story.epochs = dict.fromkeys(EVERYONE, (epoch, epoch))
+    story.phase("majority", at=90)
+    story.fault("last", "partition", cut("n1", "n2 n3"), begin=90.1, end=95.1)
+    story.state("n1", at=90.4)
+    story.phase("everyone", at=95)
+    story.follow("n1", "n3", epoch, at=95.4)
+    story.phase("end", at=99)
+    values = sorted(op.value for op in story.ops if op.f == "create" and op.type == "ok")
+    for host in EVERYONE:
+        story.read_all(host, [[value, value] for value in values], at=99.1)
+    story.end(at=100)
+    return story.check(folder)
+
+
+def starve(story: Story, host: str, at: float, late_s: float, lasted_s: float | None = None) -> None:
+    """As an injector reports it: the host has recovered a second after the delay."""
+    story.tell(host, "info", "starved", {"late_ns": round(late_s * 1e9)}, at=at)
+    story.tell(host, "info", "recovered", {"longest_ns": round(late_s * 1e9)}, at=at + (lasted_s or late_s + 1))
+
+
+def step(story: Story, name: str, which: str, effects: Any, at: float, answer: str, took_s: float = 0.1) -> None:
+    value = {"fault": name, "step": which, "effects": effects}
+    story.tell("nemesis", "invoke", "partition", value, at=at)
+    story.tell("nemesis", answer, "partition", value, at=at + took_s)
+
+
+def answer(verdict: Verdict) -> str:
+    """ "valid", or the code of the first violation, or else of the first reason."""
+    return "valid" if verdict.valid is True else (verdict.violations or verdict.unknown)[0].code
+
+
+# ---- excuses ---------------------------------------------------------------------------------------------------------
+
+
+def test_hiccups_of_one_host_do_not_cover_the_outage_of_a_real_run() -> None:
+    verdict = check(Path(__file__).parent / "recorded" / "outage-beside-hiccups.jsonl.gz")
+    [violation] = verdict.violations
+    assert (violation.code, violation.severity, violation.servers) == ("no-leader", "medium", ["n1", "n2"])
+    assert violation.numbers == {"duration_s": 19.954, "waited_s": 15.135, "bound_s": 9.0}
+    assert "Longest time without a leader: 27.712 s; longest judged wait: 15.135 s." in verdict.summary
+
+
+@pytest.mark.parametrize(
+    ("length_s", "delays", "expected"),
+    [
+        (3.2, [], "valid"),
+        (3.3, [], "no-leader"),
+        (3.3, [(4, 0.15)], "valid"),
+        (3.4, [(4, 0.15)], "starved"),  # the second until `recovered` neither accuses nor acquits
+        (4.4, [(4, 0.15)], "no-leader"),
+        (60, [(at, 0.11) for at in range(4, 62, 4)], "no-leader"),
+        (7, [(6, 0.2)], "valid"),  # a stall starts the clock again
+        (7, [(6, 0.19)], "no-leader"),
+        (8, [(6, 0.2)], "no-leader"),  # and what follows it is judged
+        (7, [(5, 3.3)], "starved"),  # it is longer than a bound
+        (30, [(at, 0.2) for at in range(5, 33, 3)], "starved"),
+    ],
+)
+def test_an_excuse_is_worth_its_time(
+    length_s: float, delays: list[tuple[float, float]], expected: str, tmp_path: Path
+) -> None:
+    story = outage(length_s)
+    for at, late_s in delays:
+        starve(story, "n1", at, late_s)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+def test_a_host_outside_the_majority_excuses_nobody(tmp_path: Path) -> None:
+    story = led()
+    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=2, end=20)
+    story.state("n2", at=BEGIN_S)
+    starve(story, "n1", 3, 10)
+    story.elect("n3", epoch=2, at=10, voters="n2 n3")
+    story.follow("n1", "n3", 2, at=20.5)
+    assert answer(judged(story, tmp_path)) == "no-leader"
+
+
+def test_a_host_with_too_many_periods_stays_excused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(excuses, "PERIODS_MAX", 1)
+    story = outage(8)
+    for at in (4, 9):
+        starve(story, "n1", at, 0.11)
+    story.end(at=20)
+    assert check(story.write(tmp_path / "history.jsonl")).violations == []
+
+
+hiccups = st.lists(
+    st.tuples(st.sampled_from(EVERYONE), st.integers(0, 12), st.floats(0.01, 0.19), st.booleans()),
+    max_size=12,
+    unique_by=lambda hiccup: hiccup[:2],
+)
+
+
+def with_hiccups(story: Story, drawn: list[tuple[str, int, float, bool]]) -> Verdict:
+    for host, slot, late_s, at_once in drawn:
+        starve(story, host, 2 + 1.3 * slot, late_s, late_s if at_once else None)
+    with tempfile.TemporaryDirectory() as folder:
+        return judged(story, Path(folder))
+
+
+@settings(max_examples=150, deadline=None)
+@given(hiccups, st.floats(0.001, 10))
+def test_short_excuses_never_make_a_longer_outage_valid(
+    drawn: list[tuple[str, int, float, bool]], more_s: float
+) -> None:
+    excused_s = sum(late_s for _, _, late_s, _ in drawn)
+    assert with_hiccups(outage(CONVERGENCE_S + excused_s + more_s), drawn).valid is not True
+
+
+@settings(max_examples=100, deadline=None)
+@given(hiccups, st.floats(0.1, CONVERGENCE_S), st.floats(0.01, 30))
+def test_an_excuse_never_makes_a_valid_history_invalid(
+    drawn: list[tuple[str, int, float, bool]], length_s: float, stall_s: float
+) -> None:
+    story = outage(length_s)
+    starve(story, "n2", 2.5, stall_s)
+    assert with_hiccups(story, drawn).valid is not False
+
+
+# ---- faults that explain nothing -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("outcome", "expected"), [("fail", "no-leader"), ("info", "in-doubt")])
+def test_only_a_verified_fault_starts_the_clock_again(outcome: str, expected: str, tmp_path: Path) -> None:
+    story = outage(6)
+    step(story, "f1", "start", cut("n1", "n2", "n3"), 5.5, outcome)
+    if outcome == "info":
+        step(story, "f1", "stop", [], 6, "ok")
+    assert answer(judged(story, tmp_path)) == expected
+
+
+def test_a_verified_fault_explains_an_outage_and_the_summary_still_gives_its_length(tmp_path: Path) -> None:
+    story = outage(60)
+    story.fault("f1", "partition", cut("n1", "n2", "n3"), begin=BEGIN_S, end=61)
+    verdict = judged(story, tmp_path)
+    assert (verdict.valid, verdict.longest.leaderless_s, verdict.longest.wait_s) == (True, 60.0, 1.98)
+    assert verdict.account_s["faulted"] == pytest.approx(58, abs=0.1)
+    assert sum(verdict.account_s.values()) == pytest.approx(99.9)  # from the first start
+
+
+def test_a_fault_without_evidence_explains_nothing(tmp_path: Path) -> None:
+    story = outage(60)
+    step(story, "f1", "start", cut("n1", "n2", "n3"), BEGIN_S, "ok")
+    step(story, "f1", "stop", [], 61, "ok")
+    assert answer(judged(story, tmp_path)) == "in-doubt"
+
+
+def test_a_fault_in_doubt_does_no_harm_while_there_is_a_leader(tmp_path: Path) -> None:
+    story = led()
+    step(story, "f1", "start", cut("n1", "n2 n3"), 2, "info")
+    story.state("n1", at=2.5)
+    step(story, "f1", "stop", [], 60, "ok")
+    story.follow("n1", "n3", 1, at=60.5)
+    assert answer(judged(story, tmp_path, epoch=1)) == "valid"
+
+
+@pytest.mark.parametrize(("length_s", "expected"), [(3, "valid"), (30, "crashed")])
+def test_servers_that_crash_with_no_fault_explain_nothing(length_s: float, expected: str, tmp_path: Path) -> None:
+    story = outage(length_s)
+    for host in ("n1", "n2"):
+        story.stopped(host, at=BEGIN_S + 0.1)
+        story.started(host, at=BEGIN_S + length_s - 1)
+        story.state(host, at=BEGIN_S + length_s - 0.9)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(("length_s", "error_s", "expected"), [(4, 0.5, "valid"), (40, 20, "clock-error")])
+def test_the_error_of_a_clock_acquits_up_to_one_bound(
+    length_s: float, error_s: float, expected: str, tmp_path: Path
+) -> None:
+    story = outage(length_s)
+    for op in story.ops:
+        if op.f == "state" and op.time >= BEGIN_S * 1e9:
+            op.time_error = round(error_s * 1e9)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+# ---- booting ---------------------------------------------------------------------------------------------------------
+
+
+def rebooted(story: Story, hosts: tuple[str, ...], boot_s: float) -> None:
+    story.epochs = dict.fromkeys(EVERYONE, (1, 1))
+    story.fault("f1", "kill", [{"down": list(hosts)}], begin=BEGIN_S + 0.1, end=BEGIN_S + 0.5)
+    for host in hosts:
+        story.stopped(host, at=BEGIN_S + 0.11)
+        story.started(host, at=BEGIN_S + 0.51)
+        story.state(host, at=BEGIN_S + 0.51 + boot_s)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "boot_s", "bounds", "expected"),
+    [
+        (("n3",), 2, {}, "valid"),
+        (("n3",), 10, {}, "no-leader"),  # the others are a majority
+        (EVERYONE, 15, {}, "valid"),
+        (EVERYONE, 15.1, {}, "slow-boot"),
+        (EVERYONE, 15.1, {"boot_s": 30}, "valid"),
+    ],
+)
+def test_a_server_that_boots_is_down_for_a_bounded_time(
+    hosts: tuple[str, ...], boot_s: float, bounds: dict[str, float], expected: str, tmp_path: Path
+) -> None:
+    story = outage(boot_s + 3, bounds=bounds)  # the clock starts again when it rejoins
+    rebooted(story, hosts, boot_s)
+    verdict = judged(story, tmp_path)
+    assert answer(verdict) == expected
+    assert [r.servers for r in verdict.unknown] == [(host,) for host in hosts if expected == "slow-boot"]
+
+
+def test_a_pause_stops_the_clock_of_a_boot(tmp_path: Path) -> None:
+    story = outage(33)
+    rebooted(story, EVERYONE, 30)
+    story.fault("f2", "pause", [{"paused": list(EVERYONE)}], begin=5, end=25)
+    assert answer(judged(story, tmp_path)) == "valid"
+
+
+# ---- stepping down ---------------------------------------------------------------------------------------------------
+
+
+def isolated(cut_s: float, leads_s: float | None, **run: Any) -> Story:
+    """n2 leads epoch 2 and is cut off at 3.02 s.  It steps down after `leads_s`, or else when the cut heals."""
+    story = led(**run)
+    story.elect("n2", epoch=2, at=2)
+    story.fault("f1", "partition", cut("n2", "n1 n3"), begin=BEGIN_S, end=BEGIN_S + 0.02 + cut_s)
+    story.elect("n3", epoch=3, at=3.4, voters="n1 n3")
+    if leads_s is not None:
+        story.state("n2", at=BEGIN_S + 0.02 + leads_s)
+    story.follow("n2", "n3", 3, at=BEGIN_S + cut_s + 0.3)
+    return story
+
+
+@pytest.mark.parametrize(("leads_s", "status"), [(None, "not tested"), (0.5, "valid")])
+def test_a_promise_that_was_not_tested_did_not_hold(leads_s: float | None, status: str, tmp_path: Path) -> None:
+    verdict = judged(isolated(1, leads_s), tmp_path, epoch=3)
+    assert (verdict.valid, verdict.results[8].name, verdict.results[8].status) == (True, "stepping-down", status)
+    assert ("Not tested: stepping-down." in verdict.summary) is (leads_s is None)
+
+
+@pytest.mark.parametrize(
+    ("leads_s", "delays", "expected"),
+    [
+        (STEPPING_DOWN_S + 0.1, [(4, 0.15)], "valid"),
+        (20, [(at, 0.11) for at in range(4, 24, 2)], "stale-leader"),
+        (20, [(3.5, 20)], "starved"),
+    ],
+)
+def test_a_leader_without_a_quorum_has_the_same_excuses(
+    leads_s: float, delays: list[tuple[float, float]], expected: str, tmp_path: Path
+) -> None:
+    story = isolated(30, leads_s)
+    for at, late_s in delays:
+        starve(story, "n2", at, late_s)
+    assert answer(judged(story, tmp_path, epoch=3)) == expected
+
+
+def test_a_heal_that_fails_does_not_start_the_leaders_clock_again(tmp_path: Path) -> None:
+    story = isolated(30, 3)
+    step(story, "f1", "stop", [], 4.5, "fail")
+    assert answer(judged(story, tmp_path, epoch=3)) == "stale-leader"
+
+
+# ---- second witnesses ------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("complete", "writes", "outcome", "expected"),
+    [
+        (False, range(4, 13, 2), "ok", "contradicted"),
+        (False, range(4, 13, 2), "info", "no-leader"),
+        (False, range(4, 8, 2), "ok", "no-leader"),  # what follows is still judged
+        (True, range(4, 13, 2), "ok", "no-leader"),
+    ],
+)
+def test_acknowledged_writes_contradict_a_log(
+    complete: bool, writes: range, outcome: str, expected: str, tmp_path: Path
+) -> None:
+    story = outage(10, complete_reports=complete, reports_from="the pattern `follows`")
+    for at in writes:
+        story.create(at, at=at, type=outcome)
+    verdict = judged(story, tmp_path)
+    assert answer(verdict) == expected
+    assert ("check the pattern `follows`" in verdict.summary) is (expected == "contradicted")
+
+
+@pytest.mark.parametrize(("server", "expected"), [("n1", "contradicted"), ("n2", "no-leader")])
+def test_a_write_speaks_only_for_its_server(server: str, expected: str, tmp_path: Path) -> None:
+    story = led(complete_reports=False)
+    story.state("n1", at=BEGIN_S)
+    for at in range(4, 13, 2):
+        story.create(at, at=at, server=server)
+    story.follow("n1", "n3", 1, at=13)
+    assert answer(judged(story, tmp_path, epoch=1)) == expected
+
+
+@pytest.mark.parametrize(("role", "expected"), [("FOLLOWING", "contradicted"), ("LOOKING", "no-leader")])
+def test_a_status_contradicts_a_log_only_if_it_disagrees(role: str, expected: str, tmp_path: Path) -> None:
+    story = outage(10, complete_reports=False)
+    for at in range(4, 13):
+        story.tell("n1", "info", "status", {"role": role}, at=at)
+    assert answer(judged(story, tmp_path)) == expected
+
+
+@pytest.mark.parametrize(
+    ("role", "at", "expected"),
+    [("LOOKING", 4, "contradicted"), ("LEADING", 4, "stale-leader"), ("LOOKING", 6, "stale-leader")],
+)
+def test_a_leader_may_step_down_without_a_line(role: str, at: float, expected: str, tmp_path: Path) -> None:
+    story = isolated(10, None, complete_reports=False)
+    story.tell("n2", "info", "status", {"role": role}, at=at)
+    assert answer(judged(story, tmp_path, epoch=3)) == expected
+
+
+# ---- one record, and what is not claimed -----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("disk", "report", "expected"),
+    [
+        ({"granted": {"epoch": 5, "to": 3}}, {"granted": {"epoch": 5, "to": 3}}, "valid"),
+        ({"granted": {"epoch": 5, "to": 3}}, {"granted": {"epoch": 5, "to": 2}}, "double-vote"),
+        ({"granted": {"epoch": 5, "to": 3}}, {"granted": {"epoch": 5, "to": "nobody"}}, "vote-forgotten"),
+        ({"accepted_epoch": 2}, {}, "epoch-decreased"),
+    ],
+)
+def test_a_servers_disk_and_its_reports_are_one_record(
+    disk: dict[str, Any], report: dict[str, Any], expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    story.fault("f1", "kill", [{"down": ["n1"]}], begin=3, end=4)
+    story.stopped("n1", at=3.01)
+    story.tell("n1", "info", "stored", disk, at=3.1)
+    story.started("n1", at=4.01)
+    story.state("n1", at=4.1, **report)
+    story.follow("n1", "n3", 1, at=4.3)
+    assert answer(judged(story, tmp_path, epoch=1)) == expected
+
+
+def test_the_first_line_says_what_broke_although_it_is_not_claimed(tmp_path: Path) -> None:
+    story = outage(60, unjudged=["unique-leader", "convergence"])
+    story.epochs = dict.fromkeys(EVERYONE, (1, 1))
+    story.lead("n2", 1, at=10)
+    story.state("n2", at=10.1)
+    verdict = judged(story, tmp_path)
+    assert verdict.valid is True
+    assert verdict.summary.startswith("Valid only in part: unique-leader and convergence broke")
+
+
+def test_the_page_lists_every_code_with_its_promise_and_severity() -> None:
+    rows = (Path(__file__).parents[2] / "docs" / "history.md").read_text().splitlines()
+    for code, (promise, severity, _) in CODES.items():
+        assert any(f"`{code}`" in row and f"| `{promise}` | {severity} |" in row for row in rows), code
