@@ -177,7 +177,12 @@ class Injector:
     def _serve(self, archive: bytes, deadline_s: float) -> None:
         self._remote.put(archive, self._archive, 0o644, deadline_s=deadline_s)
         serve = f"{self._command} serve --dir {shlex.quote(self._directory)} --lease {self._lease_s:g}"
-        self._remote.run(f"{serve} --slowness {self.slowness:g}", deadline_s=deadline_s, idempotent=True)
+        try:
+            self._remote.run(f"{serve} --slowness {self.slowness:g}", deadline_s=deadline_s, idempotent=True)
+        except HostError as error:
+            if error.status is None or not error.output:
+                raise
+            raise HostError(self.host, f"its injector did not start: {error.output}", status=error.status) from None
 
     def start_again(self, archive: bytes, streams: Mapping[str, tuple[int, int]], deadline_s: float = 60.0) -> None:
         """The host has booted anew while it was `away`: start a resident there, and go on with that one.

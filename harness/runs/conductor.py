@@ -142,7 +142,7 @@ class ConductorOnHosts:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
         if not (awaited := self._awaited()):
             return 0.0
-        self._progress.say(f"the next fault waits for {listed(sorted(awaited))} to rejoin")
+        self._progress.say(f"the next fault waits for {listed(sorted(awaited))} to be back")
         began, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_left_s)
         while (awaited := self._awaited()) and not self._ends_within(REJOIN_POLL_S):
             if time.monotonic() - began > deadline_s:

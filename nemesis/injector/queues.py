@@ -118,7 +118,7 @@ class Queues:
                 if queue.holds:
                     _use_up(queue)
         except Refused:
-            with contextlib.suppress(Refused):  # some were never made; why is what counts
+            with contextlib.suppress(Refused):  # why they could not be made is what counts
                 self.remove(fault_id)
             raise
         return {"queues": len(queues)}
@@ -128,17 +128,16 @@ class Queues:
         for queue in self.faults.get(fault_id, {}).values():
             if queue.holds:
                 _release(queue)
-        gone = self.faults.pop(fault_id, {})
-        kept = self.devices()
-        for device in sorted({queue.device for queue in gone.values()}):
-            if device not in kept:
-                delete_root(device)
-                if _root(device).get("handle") == ROOT:
-                    self.faults[fault_id] = gone  # or the next try would find nothing to undo, and succeed
-                    raise Refused("our queue on %s cannot be removed" % device)
-        for queue in gone.values():
-            if queue.device in kept:
-                _tc("class", "del", "dev", queue.device, "classid", queue.classid)
+        own = self.faults.get(fault_id, {}).values()
+        kept = {queue.device for other, queues in self.faults.items() if other != fault_id for queue in queues.values()}
+        for device in sorted({queue.device for queue in own} - kept):
+            if not delete_root(device):
+                raise Refused("our queue on %s cannot be removed" % device)
+        for queue in own:
+            where = ("dev", queue.device, "classid", queue.classid)
+            if queue.device in kept and _tc("class", "show", *where).strip():
+                _tc("class", "del", *where)
+        self.faults.pop(fault_id, None)  # only now, or a second try would find nothing to undo, and succeed
 
     def heal(self) -> None:
         for fault_id in list(self.faults):
@@ -239,8 +238,9 @@ def delete_root(device: str) -> bool:
     try:
         if _root(device).get("handle") == ROOT:
             _tc("qdisc", "del", "dev", device, "root")
+            return _root(device).get("handle") != ROOT
     except Refused:
-        return not os.path.exists("/sys/class/net/" + device)
+        return device not in [name for _, name in socket.if_nameindex()]
     return True
 
 

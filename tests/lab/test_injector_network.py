@@ -168,6 +168,18 @@ def test_a_fault_of_links_is_refused_if_one_peer_has_no_route(three: Ensemble, k
     assert three.ask("n2", **resolved.orders(three.addresses | {"n3": ("10.42.0.3", "10.66.0.11")})["n2"])["rules"]
 
 
+def test_a_queue_that_cannot_be_removed_is_not_reported_as_undone_at_the_second_try(three: Ensemble) -> None:
+    three.ask("n2", "net", fault="f1", links=from_(three, "n1", slow={"bytes_per_s": 1000}))
+    three.sh("n2", "mount --bind /bin/false $(which tc)")
+    try:
+        for _ in range(2):
+            assert three.refused("n2", "undo", fault="f1") == "our queue on eth0 cannot be removed"
+    finally:
+        three.sh("n2", "umount $(which tc)")
+    three.ask("n2", "undo", fault="f1")
+    assert "htb" not in three.sh("n2", "tc qdisc show")
+
+
 def test_the_kernels_reason_is_not_hidden_by_queues_that_were_never_made(three: Ensemble) -> None:
     three.ask("n2", "net", fault="f1", links=from_(three, "n1", slow={"bytes_per_s": 1000}))
     links = {**from_(three, "n1", delay={"delay_ms": 50}), **from_(three, "n3", delay={"delay_ms": 50})}
