@@ -47,7 +47,7 @@ test-lab:
 	$(PYTEST) tests/lab $(PYTEST_ARGS)
 
 test-rest:
-	nice -n 10 $(PYTEST) --ignore tests/lab $(PYTEST_ARGS)
+	nice -n 5 $(PYTEST) --ignore tests/lab $(PYTEST_ARGS)
 
 # Each loop ends with the shell that started it, however that ends.
 loaded: $(STAMP) host-packages test-packages compiled

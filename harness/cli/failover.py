@@ -74,7 +74,7 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
 )
 @click.option("--resume", is_flag=True, help="Continue the measurement in FOLDER. Default: the latest one.")
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print failover.json instead of a table.")
+@click.option("--json", "as_json", is_flag=True, help="Print failover.json and its folder, not a table.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 @click.pass_context
 def failover(

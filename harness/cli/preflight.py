@@ -51,7 +51,7 @@ NAME = "preflight"
     help="Also kill all servers at once. Default: only on hosts that Onethrone makes.",
 )
 @RESULTS
-@click.option("--json", "as_json", is_flag=True, help="Print preflight.json instead of a table.")
+@click.option("--json", "as_json", is_flag=True, help="Print preflight.json and its folder, not a table.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
 def preflight(
     plan_path: Path | None,

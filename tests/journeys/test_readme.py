@@ -110,7 +110,7 @@ def test_a_recipe_works_line_after_line(recipe: list[str], tmp_path: Path) -> No
             assert studied.setdefault(link, target) == target, f"an earlier line moved {link}"
         if " -F " not in line:
             type_in(line, tmp_path)
-    if list(tmp_path.glob("results/latest")):
+    if (tmp_path / "results/latest").is_symlink():
         ended = subprocess.run([*ONETHRONE, "check", "results/latest"], cwd=tmp_path, timeout=300, check=False)
         assert ended.returncode in (0, 1, 2), "results/latest is always something that `check` accepts"
 

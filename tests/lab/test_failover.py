@@ -33,6 +33,8 @@ def test_a_killed_and_an_isolated_leader_are_replaced(tmp_path: Path) -> None:
             assert 0 < only["without_leader_ms"] < 9000  # the bound of `convergence`
             assert only["without_writes_ms"] > only["without_leader_ms"] / 2
 
+    assert Path(found["folder"]) == (tmp_path / "failover/latest").resolve()
+
     again = failover("--resume", *results)
     assert again["rows"] == found["rows"]  # read from the same histories: nothing was left to measure
     assert len(list(tmp_path.glob("failover/2*/runs/1-onethrone/2*"))) == 1
