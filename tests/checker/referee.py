@@ -12,7 +12,7 @@ is measured.
 
 `referee_world` has the order of the ops and the world after each, `referee_case` what all judgements need, and three
 modules have the promises: `referee_reports` what reports prove by themselves, `referee_values` what clients wrote and
-read, `referee_time` what lasted too long.
+read, `referee_time` what lasted too long.  `referee_account` has the account of time, for the last of these.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.checker import referee_reports, referee_time, referee_values
-from tests.checker.referee_case import INVALID, NOT_JUDGED, UNKNOWN, VALID, Case
+from tests.checker.referee_case import INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, VALID, Case
 from tests.checker.referee_world import Value, in_order, read
 
 JUDGES = {
@@ -43,9 +43,10 @@ def judge(path: Path) -> dict[str, str]:
     return Trial(read(path)).verdicts()
 
 
-def worst(verdicts: list[str]) -> str:
-    """That on several groups."""
-    return next((word for word in (INVALID, UNKNOWN, VALID) if word in verdicts), NOT_JUDGED)
+def worst(name: str, verdicts: list[str]) -> str:
+    """The verdict on a promise in several groups."""
+    last = (NOT_TESTED, VALID) if name == "convergence" else (VALID, NOT_TESTED)
+    return next((word for word in (INVALID, UNKNOWN, *last) if word in verdicts), NOT_JUDGED)
 
 
 class Trial:
@@ -60,7 +61,7 @@ class Trial:
     def verdicts(self) -> dict[str, str]:
         # Clients know of no groups.
         cases = {name: [self.run] if name == "durability" else self.cases for name in PROMISES}
-        found = {name: worst([judge(case) for case in cases[name]]) for name, judge in JUDGES.items()}
+        found = {name: worst(name, [judge(case) for case in cases[name]]) for name, judge in JUDGES.items()}
         unjudged = set(self.run.value.get("unjudged") or ())
         if "best-history" in unjudged:
             unjudged |= {"leader-history", "durability"}
@@ -68,7 +69,8 @@ class Trial:
         if INVALID in judged.values():
             judged["verdict"] = INVALID
         else:
-            judged["verdict"] = UNKNOWN if not judged or self.is_doubtful() or UNKNOWN in judged.values() else VALID
+            unknown = not judged or UNKNOWN in judged.values() or judged.get("convergence") == NOT_TESTED
+            judged["verdict"] = UNKNOWN if unknown or self.is_doubtful() else VALID
         return judged
 
     def is_doubtful(self) -> bool:

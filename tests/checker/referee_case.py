@@ -8,15 +8,19 @@ from functools import cached_property
 from tests.checker.referee_world import (
     REPORTS,
     Ensemble,
+    Period,
     Value,
     World,
     is_established,
+    periods,
     said,
     worlds,
 )
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 NOT_JUDGED = "not judged"
+NOT_TESTED = "not tested"
+"""Unknown, and for no other reason."""
 
 TAIL_S = 30.0
 
@@ -34,6 +38,7 @@ class Case:
     def __init__(self, ops: list[Value], ordered: list[Value], late: set[str], group: str | None = None) -> None:
         self.ops = ops
         self.late = late
+        self.group = group
         self.groups = groups_of(ops)
         self.value: Value = ops[0]["value"]
         if group is not None and self.groups is not None:
@@ -53,6 +58,20 @@ class Case:
     def worlds(self) -> list[World]:
         """One after each sorted op."""
         return worlds(self.sorted, self.ensemble)
+
+    @cached_property
+    def periods(self) -> list[Period]:
+        """Those in which a host was starved."""
+        return [period for host in self.ensemble.sids for period in periods(self.sorted, host)]
+
+    def starved_after(self, n: int) -> set[str]:
+        """The hosts that are starved after the sorted op at place n."""
+        return {period.host for period in self.periods if period.first <= n < period.over}
+
+    def is_stall(self, period: Period) -> bool:
+        settings = self.value["settings"]
+        default_ms = settings.get("sync_limit", 0) * settings.get("tick_ms", 0) or 1000
+        return period.delay >= self.bound("detection_s", 0, default_ms)
 
     @cached_property
     def said_by(self) -> dict[str, list[Value]]:
@@ -99,8 +118,8 @@ class Case:
         """A bound in nanoseconds."""
         stated = (self.value.get("bounds") or {}).get(name)
         if stated is not None:
-            return float(stated * 10**9)
-        return float((ticks * self.value["settings"]["tick_ms"] + more_ms) * 10**6)
+            return float(round(stated * 10**9))
+        return float((ticks * self.value["settings"].get("tick_ms", 0) + more_ms) * 10**6)
 
     def known_until(self) -> float:
         """The time up to which silence means something."""
@@ -111,10 +130,11 @@ class Case:
         return any(op["f"] == "state" and is_established(op["value"]) for ops in self.reports.values() for op in ops)
 
     def never_got_the_processor(self) -> bool:
-        """Whether every voter's host was starved at some time, and no voter was ever fit."""
-        starved = {op["process"] for op in self.sorted if op["f"] == "starved"}
+        """Whether every voter's host was starved at some time, and no voter was ever fit on a host that was not."""
         voters = set(self.ensemble.voters)
-        return starved >= voters and not any(world.situation.fit & voters for world in self.worlds)
+        return {period.host for period in self.periods} >= voters and not any(
+            world.situation.fit & voters - self.starved_after(n) for n, world in enumerate(self.worlds)
+        )
 
     # What is missing must not accuse
 
@@ -143,12 +163,12 @@ class Case:
             return INVALID
         return UNKNOWN if unknown or proofs else VALID
 
-    def of_time(self, ran_out: Sequence[float], *, unknown: bool) -> str:
+    def of_time(self, ran_out: Sequence[float], *, unknown: bool, tested: bool) -> str:
         """The verdict on bounds that ran out at these times.  That rests on what all voters reported."""
         heard = not (self.silent_hosts() | self.hindered).intersection(self.ensemble.voters)
         if heard and not all(map(self.after_a_lie, ran_out)):
             return INVALID
-        return UNKNOWN if unknown or ran_out else VALID
+        return UNKNOWN if unknown or ran_out else VALID if tested else NOT_TESTED
 
     def of_order(self, proofs: Sequence[Sequence[Value]], *, unknown: bool = False) -> str:
         """As `of_proofs`, where two reports of one host prove something by their order alone."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from tests.checker.referee_case import NOT_JUDGED, Case
+from tests.checker.referee_case import NOT_JUDGED, NOT_TESTED, Case
 from tests.checker.referee_world import Value, earliest, is_established, is_number, is_silent, latest, said
 
 
@@ -27,11 +27,22 @@ def unique_leader(case: Case) -> str:
 def epochs(case: Case) -> str:
     reported = False
     proofs = []
-    for reports in case.reports.values():
+    for reports in case.said_by.values():
         floor = last = -1
         of_floor: Value = {}
         of_last: Value = {}
+        disk: Value = {}  # the last `stored` since the last `started`
         for op in reports:
+            if op["f"] == "stored":
+                disk = op
+                continue
+            if op["f"] == "started":
+                accepted, current = said(disk).get("accepted_epoch"), said(disk).get("current_epoch")
+                if accepted is not None and accepted > floor:
+                    floor, of_floor = accepted, disk
+                if current is not None and current > last:
+                    last, of_last = current, disk
+                disk = {}
             accepted, current = said(op).get("accepted_epoch"), said(op).get("current_epoch")
             if accepted is not None:
                 proofs += [[op, of_floor]] if accepted < floor else []
@@ -53,16 +64,33 @@ def is_lost(vote: Value, later: Value) -> bool:
     return vote["to"] not in ("nobody", later["to"])
 
 
+def is_double(one: Value, other: Value) -> bool:
+    """Whether two votes grant one epoch to two servers."""
+    return one["epoch"] == other["epoch"] and len({one["to"], other["to"]} - {"nobody"}) == 2
+
+
+def granted(op: Value) -> Value:
+    return dict(said(op).get("granted") or {})
+
+
 def votes(case: Case) -> str:
     reported = False
     lost = []
     for ops in case.said_by.values():
-        for f in ("state", "stored"):
-            granted = [op for op in ops if op["f"] == f and said(op).get("granted") is not None]
-            reported |= bool(granted)
-            lost += [
-                [two, one] for one, two in pairwise(granted) if is_lost(said(one)["granted"], said(two)["granted"])
-            ]
+        last: dict[str, Value] = {}  # by kind: the report with the last vote
+        for op in ops:
+            if op["f"] == "started" and last:
+                later = max(last.values(), key=lambda one: (granted(one)["epoch"], granted(one)["to"] != "nobody"))
+                last = {"state": later, "stored": later}
+            elif op["f"] in ("state", "stored") and granted(op):
+                reported = True
+                broken = [
+                    [op, before]
+                    for kind, before in last.items()
+                    if (is_lost if kind == op["f"] else is_double)(granted(before), granted(op))
+                ]
+                lost += broken
+                last = {op["f"]: op} if broken else {**last, op["f"]: op}
     return case.of_order(lost) if reported else NOT_JUDGED
 
 
@@ -128,7 +156,7 @@ def leader_history(case: Case) -> str:
                     elif host not in case.silent_hosts():
                         proofs.append([op, established[0]])
                     joined = True
-    return case.of_proofs(proofs, unknown=joined or (shown and not judged))
+    return case.of_proofs(proofs, unknown=joined or not judged) if shown else NOT_TESTED
 
 
 def evidence(case: Case) -> str:

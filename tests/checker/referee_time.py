@@ -2,33 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from itertools import takewhile
 
+from tests.checker.referee_account import Account, Hosts, Stretch, history_ends, outside, spans, waits_run_out
 from tests.checker.referee_case import UNKNOWN, Case
 from tests.checker.referee_world import (
+    FOREVER,
     REPORTS,
     WINDOW_NS,
+    Interval,
     Value,
     World,
     earliest,
     follows,
+    is_client,
     is_established,
     latest,
     leads,
+    unfits,
 )
 
 Spell = tuple[Value, float, float]
 """A state, and from when to when it is possibly current."""
-Hosts = frozenset[str]
-Telling = Callable[[Value, World], bool]
-"""Whether a `state` of a span's host, with the world after it, may have ended the span."""
 
 
-def spans(values: Sequence[object]) -> list[tuple[int, int | None]]:
-    """The longest stretches of equal values: the place of the first, and that of the first one after it, if any."""
-    begins = [n for n, value in enumerate(values) if n == 0 or values[n - 1] != value]
-    return list(zip(begins, [*begins[1:], None], strict=True))
+@dataclass
+class Span:
+    """A window of a majority, or a leader's time without a quorum."""
+
+    hosts: Hosts
+    first: int
+    """The place of the op that begins it."""
+    over: int | None
+    """The place of the op that ends it, if any does."""
+    begin: float
+    end: float
+    failed: list[Interval] = field(default_factory=list)
+    """The times of the failed steps after which it went on."""
+    failed_places: list[tuple[int, int]] = field(default_factory=list)
 
 
 def own_stops(case: Case, n: int) -> dict[str, int]:
@@ -51,58 +64,175 @@ def settled(case: Case, n: int, hosts: Hosts) -> int:
     return int(max([latest(case.sorted[n]), *times, *own_stops(case, n).values()]))
 
 
-def gives_back(case: Case, op: Value) -> bool:
-    if op["process"] == "nemesis":
-        return op["value"]["step"] in ("change", "stop")
-    return op["f"] in ("started", "healed") and op["process"] in case.ensemble.voters
+def gives_back(case: Case, n: int) -> bool:
+    """Whether the op at place n is a report that gives something back."""
+    op = case.sorted[n]
+    if op["process"] not in case.ensemble.sids:
+        return False
+    return op["f"] in ("started", "healed") or (op["f"] == "state" and case.worlds[n - 1].states[op["process"]] is None)
 
 
-def may_precede_a_stop(case: Case, n: int, begin: int) -> bool:
+def may_precede_a_stop(case: Case, n: int, begin: float) -> bool:
     """Whether the op at place n ends a span that began then: "An earlier stop may have come later"."""
     op = case.sorted[n]
-    return gives_back(case, op) and any(
-        case.worlds[n].situation.is_gone(voter) and stop > max(begin, earliest(op))
-        for voter, stop in own_stops(case, n).items()
-    )
+    if op["process"] == "nemesis":
+        counts = op["value"]["step"] in ("change", "stop")
+    else:
+        counts = op["process"] in case.ensemble.voters and gives_back(case, n)
+    return counts and any(stop > max(begin, earliest(op)) for stop in own_stops(case, n).values())
 
 
 def not_before(case: Case, op: Value) -> int:
-    ahead = [] if op["f"] == "starved" else takewhile(lambda other: other is not op, case.sorted)
+    ahead = takewhile(lambda other: other is not op, case.sorted)
     return max(
         earliest(one) for one in (op, *ahead) if one is op or (one["process"], one["f"]) == (op["process"], "state")
     )
 
 
-def later_ends(case: Case, n: int, hosts: Hosts, telling: Telling) -> list[int]:
+def later_ends(case: Case, n: int, hosts: Hosts, of_leader: bool) -> list[int]:
     """The earliest times of the reports behind place n that count in "A later report may have ended it"."""
     return [
         not_before(case, op)
-        for op, world in zip(case.sorted[n + 1 :], case.worlds[n + 1 :], strict=True)
+        for later, op in enumerate(case.sorted[n + 1 :], n + 1)
         if earliest(op) < earliest(case.sorted[n])
-        if (op["process"] in case.ensemble.voters and op["f"] in ("started", "healed"))
-        or (op["process"] in hosts and op["f"] in ("started", "healed", "stopped", "starved"))
-        or (op["process"] in hosts and op["f"] == "state" and telling(op, world))
+        if (op["process"] in {*case.ensemble.voters, *hosts} and gives_back(case, later))
+        or (op["process"] in hosts and op["f"] == "stopped")
+        or (op["process"] in hosts and op["f"] == "state" and of_leader and not is_established(op["value"]))
     ]
 
 
-def closes(case: Case, n: int | None, hosts: Hosts, telling: Telling) -> float:
+def closes(case: Case, n: int | None, hosts: Hosts, of_leader: bool) -> float:
     """When the span that the op at place n ends is over, or one that no op ends, as far as silence means something."""
     if n is None:
-        known = [op["time"] for op in case.sorted if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
-        known += [earliest(op) for op in case.sorted if op["f"] == "state"]
-        ends = [max([op["time"], *known]) for op in case.sorted if op["process"] == "controller" and op["f"] == "end"]
-        return float(min(max(op["time"] for op in case.sorted), case.known_until(), *ends))
-    return min(earliest(case.sorted[n]), case.known_until(), *later_ends(case, n, hosts, telling))
+        return history_ends(case)
+    return min(earliest(case.sorted[n]), case.known_until(), *later_ends(case, n, hosts, of_leader))
 
 
-def measured(case: Case, first: int, over: int | None, hosts: Hosts, telling: Telling) -> Iterator[tuple[float, float]]:
-    """The beginning and the end of each span of a condition that holds from place `first` until place `over`."""
-    begin = settled(case, first, hosts)
-    for n in range(first + 1, len(case.sorted) if over is None else over):
-        if may_precede_a_stop(case, n, begin):
-            yield begin, closes(case, n, hosts, telling)
-            begin = settled(case, n, hosts)
-    yield begin, closes(case, over, hosts, telling)
+def unbroken(case: Case, holds: Sequence[Hosts | None], of_leader: bool) -> Iterator[Span]:
+    """The spans of a condition; `holds` has the hosts for which it holds after each op."""
+    for first, over in spans(holds):
+        hosts = holds[first]
+        if hosts is None:
+            continue
+        opened, begin = first, settled(case, first, hosts)
+        for n in range(first + 1, len(case.sorted) if over is None else over):
+            if may_precede_a_stop(case, n, begin):
+                yield Span(hosts, opened, n, begin, closes(case, n, hosts, of_leader))
+                opened, begin = n, settled(case, n, hosts)
+        yield Span(hosts, opened, over, begin, closes(case, over, hosts, of_leader))
+
+
+def is_failed_step(case: Case, one: Span, two: Span, of_leader: bool) -> bool:
+    """Whether only a step of the nemesis that failed lies between two consecutive spans."""
+    if one.over is None or one.hosts != two.hosts:
+        return False
+    return (
+        (case.sorted[one.over]["type"], case.sorted[two.first]["type"]) == ("invoke", "fail")
+        and max(op["time"] for op in case.sorted[: two.first + 1]) - one.end <= 60 * 10**9
+        and not any(
+            (op["type"] in ("ok", "info") and op["value"]["step"] != "arm")
+            if op["process"] == "nemesis"
+            else gives_back(case, n)
+            or op["f"] == "stopped"
+            or (of_leader and op["f"] == "state" and op["process"] in one.hosts)
+            for n, op in enumerate(case.sorted[one.over : two.first], one.over)
+        )
+    )
+
+
+def measured(case: Case, holds: Sequence[Hosts | None], *, of_leader: bool) -> list[Span]:
+    """The spans of a condition, which go on after failed steps."""
+    found: list[Span] = []
+    for span in unbroken(case, holds, of_leader):
+        if found and is_failed_step(case, found[-1], span, of_leader):
+            last = found[-1]
+            last.failed.append((last.end, span.begin))
+            last.failed_places.append((last.over or 0, span.first))
+            last.over, last.end = span.over, span.end
+        else:
+            found.append(span)
+    return found
+
+
+# Second witnesses
+
+
+def statuses(case: Case, hosts: Hosts, time: Interval) -> list[Value]:
+    """The answers of these hosts that lie wholly within a time."""
+    return [
+        op
+        for op in case.ops
+        if op["f"] == "status" and op["process"] in hosts and op["value"].get("group") == case.group
+        if time[0] <= earliest(op) and latest(op) <= time[1]
+    ]
+
+
+def writes(case: Case, hosts: Hosts, time: Interval) -> Iterator[tuple[str, Interval]]:
+    """The server and the time of each create that went through these hosts and lies wholly within a time."""
+    before_phases = takewhile(lambda op: (op["process"], op["f"]) != ("controller", "phase"), case.ops)
+    made = [op["value"]["group"] for op in before_phases if (op["process"], op["f"]) == ("controller", "group")]
+    if case.group != [None, *(case.value.get("groups") or ()), *made][-1]:
+        return
+    invoked = {}
+    for op in case.ops:
+        if is_client(op) and op["f"] == "create":
+            if op["type"] == "invoke":
+                invoked[op["process"], op["value"]] = op["time"]
+            elif (begin := invoked.pop((op["process"], op["value"]), None)) is not None and op["type"] == "ok":
+                if op.get("server") in hosts and time[0] <= begin <= op["time"] <= time[1]:
+                    yield op["server"], (begin, op["time"])
+
+
+def current(case: Case, host: str, time: Interval) -> list[Value]:
+    """The states of a server that were possibly current in a time."""
+    return [state for state, begin, end in spells_of(case, host) if begin <= time[1] and time[0] <= end]
+
+
+def is_reported(case: Case, status: Value) -> bool:
+    """Whether a state that was possibly current leads, or follows, as a `status` says."""
+    answer = status["value"]
+    return any(
+        state["role"] == answer["role"]
+        and (leads(state) or (state["role"] == "FOLLOWING" and state.get("phase") in (None, "broadcast")))
+        and all(
+            None in (state.get(name), answer.get(name)) or state[name] == answer[name]
+            for name in (("epoch",) if leads(state) else ("epoch", "leader"))
+        )
+        for state in current(case, status["process"], (earliest(status), latest(status)))
+    )
+
+
+def had_a_leader(case: Case, server: str, members: Hosts, time: Interval) -> bool:
+    return any(
+        leader == server or follows(state, leading, case.ensemble.sids[leader])
+        for leader in members
+        for leading in current(case, leader, time)
+        if leads(leading)
+        for state in current(case, server, time)
+    )
+
+
+def signs_of_a_leader(case: Case, hosts: Hosts, time: Interval) -> list[Interval]:
+    """The times of the witnesses that contradict the reports of a time without a leader."""
+    answers = [op for op in statuses(case, hosts, time) if op["value"]["role"] in ("LEADING", "FOLLOWING")]
+    return [
+        *((earliest(op), latest(op)) for op in answers if not is_reported(case, op)),
+        *(when for server, when in writes(case, hosts, time) if not had_a_leader(case, server, hosts, when)),
+    ]
+
+
+def signs_of_stepping_down(case: Case, hosts: Hosts, time: Interval) -> list[Interval]:
+    return [(earliest(op), FOREVER) for op in statuses(case, hosts, time) if op["value"]["role"] != "LEADING"]
+
+
+def accuse(case: Case, span: Span, time: Interval, bound: float, *, of_leader: bool) -> tuple[list[float], bool]:
+    """When the bound ran out in a measured time, and whether only witnesses keep that from having happened."""
+    ran_out = waits_run_out(case, span.hosts, time, bound, span.failed, [])
+    if not ran_out or case.value.get("complete_reports", True):
+        return ran_out, False
+    unobserved = (signs_of_stepping_down if of_leader else signs_of_a_leader)(case, span.hosts, time)
+    ran_out = waits_run_out(case, span.hosts, time, bound, span.failed, unobserved)
+    return ran_out, not ran_out
 
 
 # Convergence
@@ -148,36 +278,33 @@ def may_have_converged(
     return found
 
 
-def is_behind_its_kill(op: Value, world: World) -> bool:
-    return op["value"]["role"] in ("LEADING", "FOLLOWING") and world.runs[op["process"]] is False
-
-
 def convergence(case: Case) -> str:
     settings = case.value["settings"]
     bound = case.bound(
         "convergence_s",
-        3 * settings["init_limit"] + settings["sync_limit"],
+        3 * settings.get("init_limit", 0) + settings.get("sync_limit", 0),
         settings.get("max_notification_interval_ms", 60000) + 1000,
     )
     if tells_of_long_ago(case):
         return UNKNOWN
-    ran_out = []
-    owed = [world.situation.majority for world in case.worlds]
-    spells: dict[str, list[Spell]] = {}  # most histories have no window that is long enough to need them
-    for n, over in spans(owed):
-        majority = owed[n]
-        if majority is None:
-            continue
-        for opens, until in measured(case, n, over, majority, is_behind_its_kill):
-            if until - opens <= bound:
-                continue
-            spells = spells or {voter: spells_of(case, voter) for voter in case.ensemble.voters}
-            last = opens  # up to when the majority was without a leader at most
-            for begin, end in sorted([*may_have_converged(case, spells, majority), (until, until)]):
-                if min(begin, until) - last > bound:
-                    ran_out.append(last + bound)
-                last = max(last, end)
-    return case.of_time(ran_out, unknown=not (is_shown(case, "majority") and is_shown(case, "everyone")))
+    spells = {voter: spells_of(case, voter) for voter in case.ensemble.voters}
+    ran_out: list[float] = []
+    tested = contradicted = False
+    for window in measured(case, [world.situation.majority for world in case.worlds], of_leader=False):
+        led = may_have_converged(case, spells, window.hosts)
+        tested |= any(max(begin, window.begin) <= min(end, window.end) for begin, end in led)
+        for time in outside((window.begin, window.end), led):
+            more, saved = accuse(case, window, time, bound, of_leader=False)
+            ran_out += more
+            contradicted |= saved
+    account = Account(case)
+    unknown = (
+        contradicted
+        or not (is_shown(case, "majority") and is_shown(case, "everyone"))
+        or not all(account.acquits(stretch, bound) for stretch in account.stretches())
+        or account.has_slow_boot()
+    )
+    return case.of_time(ran_out, unknown=unknown, tested=tested)
 
 
 def tells_of_long_ago(case: Case) -> bool:
@@ -203,7 +330,7 @@ def is_shown(case: Case, act: str) -> bool:
 
 def shows(case: Case, act: str, world: World) -> bool:
     majority = world.situation.majority
-    if majority is None or any(fault.under_way for fault in world.faults.values()):
+    if majority is None or world.faults.under_way:
         return False
     if act == "everyone" and (majority != set(case.ensemble.voters) or world.faults.possible):
         return False
@@ -216,17 +343,31 @@ def shows(case: Case, act: str, world: World) -> bool:
 def stepping_down(case: Case) -> str:
     """Judges every span: the referee's histories are too short to reach the limit of 1,000."""
     settings = case.value["settings"]
-    bound = case.bound("stepping_down_s", max(settings["init_limit"], settings["sync_limit"]) + 2, 1000)
+    bound = case.bound("stepping_down_s", max(settings.get("init_limit", 0), settings.get("sync_limit", 0)) + 2, 1000)
+    account = Account(case)
     alone = [world.lead_without_quorum() for world in case.worlds]
-    ran_out = [
-        begin + bound
-        for leader in set().union(*alone)
-        for n, over in spans([leader in leaders for leaders in alone])
-        if leader in alone[n]
-        for begin, end in measured(case, n, over, frozenset({leader}), lambda op, _: not is_established(op["value"]))
-        if end - begin > bound
-    ]
-    return case.of_time(ran_out, unknown=False)
+    ran_out: list[float] = []
+    stretches = []
+    tested = contradicted = False
+    for leader in set().union(*alone):
+        hosts = frozenset({leader})
+        after = [(leader in leaders, world) for leaders, world in zip(alone, case.worlds, strict=True)]
+        fit = [hosts if lost and leader in world.situation.fit else None for lost, world in after]
+        for span in measured(case, fit, of_leader=True):
+            more, saved = accuse(case, span, (span.begin, span.end), bound, of_leader=True)
+            ran_out += more
+            contradicted |= saved
+            ending = {} if span.over is None else case.sorted[span.over]
+            tested |= (ending.get("process"), ending.get("f")) == (leader, "state")
+            failed = [account.between(*places) for places in span.failed_places]
+            stretches.append(Stretch(hosts, account.between(span.first, span.over), failed))
+        in_doubt = [
+            lost and leader not in world.situation.fit and not unfits(world.faults.verified, leader)
+            for lost, world in after
+        ]
+        stretches += [Stretch(hosts, account.between(n, over), []) for n, over in spans(in_doubt) if in_doubt[n]]
+    unknown = contradicted or not all(account.acquits(stretch, bound) for stretch in stretches)
+    return case.of_time(ran_out, unknown=unknown, tested=tested)
 
 
 def partial_connectivity(case: Case) -> dict[str, float]:

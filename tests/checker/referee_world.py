@@ -17,6 +17,10 @@ Value = dict[str, Any]
 Effects = frozenset[tuple[str, ...]]
 """Each is ("drops", hearer, speaker), ("degraded", hearer, speaker), ("down", host), ..., or ("anything",)."""
 
+Interval = tuple[float, float]
+"""From when to when, in nanoseconds."""
+
+FOREVER = float("inf")
 NOTHING: Effects = frozenset()
 ANYTHING: Effects = frozenset({("anything",)})
 LINKS = ("drops", "degraded")
@@ -179,6 +183,7 @@ class Fault:
     before: tuple[Effects, Effects] = (NOTHING, NOTHING)  # P and S of the invoke that is under way
     invoked: Effects = ANYTHING  # E of that invoke
     healed_by: frozenset[str] = frozenset()  # the hosts that healed it since then
+    verified: bool = False  # the last `ok` of its start has evidence
 
     def started(self, host: str) -> Fault:
         down = {("down", host)}
@@ -204,6 +209,13 @@ class Faults(dict[str, Fault]):
         super().__init__(faults)
         self.possible = NOTHING.union(*(fault.possible for fault in faults.values()))
         self.sure = NOTHING.union(*(fault.sure for fault in faults.values()))
+        self.verified = NOTHING.union(*(fault.sure for fault in faults.values() if fault.verified))
+        self.under_way = any(fault.under_way for fault in faults.values())
+
+
+def unfits(effects: Effects, host: str) -> bool:
+    """Whether one of these effects keeps a server from being fit."""
+    return any(effect[0] == "anything" or (effect[0] in SERVERS and effect[1] == host) for effect in effects)
 
 
 @dataclass
@@ -216,20 +228,16 @@ class Situation:
     runs: dict[str, bool | None]
     known: frozenset[str]
     """The servers whose state is known."""
-    starved: frozenset[str]
 
     @cached_property
     def fit(self) -> frozenset[str]:
-        if any(effect[0] == "anything" for effect in self.possible):
-            return frozenset()
-        hindered = {host for kind, host, *_ in self.possible if kind in SERVERS} | self.starved
-        return frozenset(host for host, runs in self.runs.items() if runs and host in self.known - hindered)
+        return frozenset(host for host in self.known if self.runs[host] and not unfits(self.possible, host))
+
+    def boots(self, host: str) -> bool:
+        return self.runs[host] is True and host not in self.known
 
     def is_gone(self, host: str) -> bool:
-        if ("paused", host) in self.sure:
-            return True
-        down = ("down", host)
-        return self.runs[host] is False and (down in self.sure or down not in self.possible)
+        return self.runs[host] is False or self.boots(host) or ("paused", host) in self.sure
 
     def hears_well(self, a: str, b: str) -> bool:
         return ("drops", a, b) not in self.possible and ("degraded", a, b) not in self.possible
@@ -285,8 +293,8 @@ class Situation:
 
     @cached_property
     def without_quorum(self) -> frozenset[str]:
-        """The fit servers that would lead without a quorum: too few voters may talk with them."""
-        return frozenset(host for host in self.fit if not self.ensemble.are_quorum({host, *self.company(host)}))
+        """The servers that would lead without a quorum: too few voters may talk with them."""
+        return frozenset(host for host in self.known if not self.ensemble.are_quorum({host, *self.company(host)}))
 
     def company(self, host: str) -> list[str]:
         """The voters that may talk with a server."""
@@ -305,8 +313,10 @@ class World:
     faults: Faults
     runs: dict[str, bool | None]
     states: dict[str, Value | None]
-    starved: frozenset[str]
+    crashed: frozenset[str]
     situation: Situation
+    verified: Situation
+    """The situation if only verified faults had happened."""
 
     def is_established(self, host: str) -> bool:
         state = self.states[host]
@@ -336,7 +346,23 @@ class World:
             if self.is_established(leader)
         )
 
+    def has_leader(self, followers_report: bool) -> bool:
+        """Whether a leader that is not gone holds a quorum with the voters that follow it and may talk with it."""
+        ensemble = self.situation.ensemble
+        for leader, state in self.states.items():
+            if leads(state) and not self.situation.is_gone(leader):
+                company = [
+                    voter
+                    for voter in self.situation.company(leader)
+                    if self.runs[voter]
+                    if not followers_report or follows(self.states[voter], state, ensemble.sids[leader])
+                ]
+                if ensemble.are_quorum({leader, *company}):
+                    return True
+        return False
+
     def lead_without_quorum(self) -> set[str]:
+        """The established leaders without a quorum, fit or not."""
         return {host for host in self.situation.without_quorum if self.is_established(host)}
 
 
@@ -398,7 +424,7 @@ def after(op: Value, fault: Fault) -> Fault:
         listed = effects_of(op["value"])
         e = ANYTHING if listed is None else listed
         now = (fault.possible, fault.sure)
-        return Fault(fault.possible | e, fault.sure & e, True, now, e)
+        return Fault(fault.possible | e, fault.sure & e, True, now, e, verified=fault.verified)
     listed = effects_of(op["value"])
     e = (fault.invoked if fault.under_way else ANYTHING) if listed is None else listed
     p, s = fault.before if fault.under_way else (fault.possible, fault.sure)
@@ -406,7 +432,8 @@ def after(op: Value, fault: Fault) -> Fault:
     for host in fault.healed_by if fault.under_way else ():
         verified = without(host, verified)
     possible, sure = {"info": (p | e, s & e), "ok": (e, verified), "fail": (p, s)}[op["type"]]
-    return Fault(possible, sure)
+    started = (op["type"], op["value"]["step"]) == ("ok", "start")
+    return Fault(possible, sure, verified=bool(op["value"].get("evidence")) if started else fault.verified)
 
 
 def healed_again(op: Value, fault: Fault, heals: list[Value]) -> Fault:
@@ -422,15 +449,30 @@ def is_stopped(op: Value) -> bool:
     return bool(op["process"] == "nemesis" and op["type"] == "ok" and op["value"]["step"] == "stop")
 
 
+Runs = dict[str, bool | None]
 Situations = dict[Any, Situation]
 """By all that they are made of: many worlds of a history have the same."""
+
+
+def situation_of(
+    situations: Situations, last: Situation, possible: Effects, sure: Effects, runs: Runs, known: frozenset[str]
+) -> Situation:
+    made_of = (possible, sure, tuple(runs.values()), known)
+    if made_of not in situations:
+        situations[made_of] = Situation(last.ensemble, possible, sure, runs, known)
+    return situations[made_of]
+
+
+def crashed_after(last: World, faults: Faults, runs: Runs, known: frozenset[str]) -> frozenset[str]:
+    stopped = {h for h in runs if runs[h] is False and not {("down", h), ("disk", h)} & faults.possible}
+    return frozenset(host for host in last.crashed | stopped if host not in known and ("down", host) not in faults.sure)
 
 
 def next_world(last: World, op: Value, heals: list[Value], situations: Situations) -> World:
     """`heals` are the `healed` reports that are sorted ahead of the op."""
     if op["process"] == "nemesis" and op["value"]["step"] == "arm":
         return last
-    faults, runs, states, starved = last.faults, dict(last.runs), dict(last.states), last.starved
+    faults, runs, states = last.faults, dict(last.runs), dict(last.states)
     host, f, value, phase = op["process"], op["f"], said(op), last.phase
     if host == "nemesis":
         name = value["fault"]
@@ -448,10 +490,6 @@ def next_world(last: World, op: Value, heals: list[Value], situations: Situation
         states[host] = value if runs[host] else None
     elif f == "stopped":
         runs[host], states[host] = False, None
-    elif f == "starved":
-        starved |= {host}
-    elif f == "recovered":
-        starved -= {host}
     for effect in faults.sure:
         if effect[0] == "down":
             runs[effect[1]], states[effect[1]] = False, None
@@ -461,26 +499,75 @@ def next_world(last: World, op: Value, heals: list[Value], situations: Situation
                 states[of[0]] = states[of[0]] if runs[of[0]] else None
                 runs[of[0]] = True
     known = frozenset(server for server, state in states.items() if state is not None)
-    made_of = (faults.possible, faults.sure, tuple(runs.values()), known, starved)
-    if made_of not in situations:
-        ensemble = last.situation.ensemble
-        situations[made_of] = Situation(ensemble, faults.possible, faults.sure, runs, known, starved)
-    return World(phase, faults, runs, states, starved, situations[made_of])
+    crashed = crashed_after(last, faults, runs, known)
+    situation = situation_of(situations, last.situation, faults.possible, faults.sure, runs, known)
+    up: Runs = {server: server in known or server in crashed for server in runs}
+    verified = situation_of(situations, last.situation, faults.verified, faults.verified, up, known | crashed)
+    return World(phase, faults, runs, states, crashed, situation, verified)
 
 
 def worlds(sorted_ops: list[Value], ensemble: Ensemble) -> list[World]:
     """The world after each op."""
-    nobody = Situation(ensemble, NOTHING, NOTHING, dict.fromkeys(ensemble.sids), frozenset(), frozenset())
-    world = World(None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), nobody)
+    nobody = Situation(ensemble, NOTHING, NOTHING, dict.fromkeys(ensemble.sids), frozenset())
+    world = World(None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), nobody, nobody)
     situations: Situations = {}
     heals: list[Value] = []
     found = []
-    for n, op in enumerate(sorted_ops):
-        outdated = op["f"] == "recovered" and any(
-            (other["process"], other["f"]) == (op["process"], "starved") and other["index"] > op["index"]
-            for other in sorted_ops[:n]
-        )
-        world = world if outdated else next_world(world, op, heals, situations)
+    for op in sorted_ops:
+        world = next_world(world, op, heals, situations)
         heals += [op] if op["f"] == "healed" and op["process"] != "nemesis" else []
         found.append(world)
+    return found
+
+
+# Starvation
+
+
+@dataclass
+class Period:
+    """A host's `starved` reports up to the `recovered` that counts, if any does."""
+
+    host: str
+    first: int
+    """The place of the first `starved` among the sorted ops."""
+    starved: list[Value]
+    over: float = FOREVER
+    """The place of the `recovered`."""
+    recovered: Value | None = None
+
+    @property
+    def by_time(self) -> Interval:
+        return self.starved[0]["time"], self.recovered["time"] if self.recovered else FOREVER
+
+    @property
+    def delay(self) -> float:
+        ops = [*self.starved, self.recovered or {}]
+        stated = [said(op)[name] for op in ops for name in ("late_ns", "longest_ns") if said(op).get(name) is not None]
+        return float(max(stated, default=self.by_time[1] - self.by_time[0]))
+
+    @property
+    def stood_still(self) -> bool:
+        return all(said(op).get("stood_still") for op in self.starved)
+
+    @property
+    def may_have_lost(self) -> Interval:
+        return min(map(earliest, self.starved)), latest(self.recovered) if self.recovered else FOREVER
+
+    @property
+    def known_lost(self) -> Interval:
+        begin, end = self.by_time
+        return begin, min(end, begin + self.delay if self.stood_still else max(begin + self.delay, end - 10**9))
+
+
+def periods(sorted_ops: list[Value], host: str) -> list[Period]:
+    found: list[Period] = []
+    for n, op in enumerate(sorted_ops):
+        starved = bool(found) and found[-1].recovered is None
+        if op["process"] == host and op["f"] == "starved":
+            if not starved:
+                found.append(Period(host, n, []))
+            found[-1].starved.append(op)
+        elif op["process"] == host and op["f"] == "recovered" and starved:
+            if all(op["index"] > other["index"] for period in found for other in period.starved):
+                found[-1].over, found[-1].recovered = n, op
     return found

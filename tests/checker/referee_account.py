@@ -1,0 +1,175 @@
+"""The referee on "The account of time": the clock that accuses, and the stretches that must be acquitted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import accumulate
+
+from tests.checker.referee_case import Case
+from tests.checker.referee_world import Interval, earliest, unfits
+
+Hosts = frozenset[str]
+
+
+def spans(values: Sequence[object]) -> list[tuple[int, int | None]]:
+    """The longest runs of equal values: the place of the first, and that of the first one after it, if any."""
+    begins = [n for n, value in enumerate(values) if n == 0 or values[n - 1] != value]
+    return list(zip(begins, [*begins[1:], None], strict=True))
+
+
+def outside(time: Interval, holes: Iterable[Interval]) -> list[Interval]:
+    """The parts of a time that the holes leave, in their order.  A hole of no length cuts it, too."""
+    parts = [time]
+    for begin, end in holes:
+        if begin <= end:
+            parts = [(a, b) for x, y in parts for a, b in ((x, min(y, begin)), (max(x, end), y)) if a < b]
+    return [(a, b) for a, b in parts if a < b]
+
+
+def length(parts: Iterable[Interval]) -> float:
+    return sum(end - begin for begin, end in parts)
+
+
+def history_ends(case: Case) -> float:
+    """Where spans end with the history."""
+    known = [op["time"] for op in case.sorted if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
+    known += [earliest(op) for op in case.sorted if op["f"] == "state"]
+    ends = [max([op["time"], *known]) for op in case.sorted if op["process"] == "controller" and op["f"] == "end"]
+    return float(min(max(op["time"] for op in case.sorted), case.known_until(), *ends))
+
+
+def waits_run_out(
+    case: Case, hosts: Hosts, time: Interval, bound: float, failed: list[Interval], unobserved: list[Interval]
+) -> list[float]:
+    """When the clock passes the bound, for each wait of a measured time in which it does."""
+    periods = [period for period in case.periods if period.host in hosts]
+    stalls = [period.may_have_lost for period in periods if case.is_stall(period)]
+    found = []
+    for wait in outside(time, [*stalls, *unobserved]):
+        stops = list(failed)
+        for period in periods:
+            begin, end = period.may_have_lost
+            if period.stood_still:
+                end = min(end, max(begin, wait[0]) + period.delay)
+            stops.append((begin, end))
+        left = bound
+        for begin, end in outside(wait, stops):
+            if end - begin > left:
+                found.append(begin + left)
+                break
+            left -= end - begin
+    return found
+
+
+@dataclass
+class Stretch:
+    hosts: Hosts
+    time: Interval
+    invoked: list[Interval]
+    """The times in which an `invoke` excused it."""
+
+
+class Account:
+    """The state of each instant of a run, or of one of its groups."""
+
+    def __init__(self, case: Case) -> None:
+        self.case = case
+        greatest = list(accumulate((op["time"] for op in case.sorted), max))
+        after = list(zip(greatest, case.sorted, case.worlds, strict=True))
+        stops = [time for time, op, world in after if op["f"] == "stopped" and world.phase == "end"]
+        self.end = min([history_ends(case), *stops])
+        runs = [time for time, _, world in after if any(world.runs[voter] for voter in case.ensemble.voters)]
+        made = [
+            op["time"]
+            for op in case.ops
+            if (op["process"], op["f"]) == ("controller", "group") and op["value"]["group"] == case.group
+        ]
+        self.begin = max([min(runs, default=self.end), *made])
+        self.times = [min(max(time, self.begin), self.end) for time in greatest]
+
+    def between(self, first: int, over: int | None) -> Interval:
+        """The time of the account from one sorted op to another, or to its end."""
+        return self.times[first], self.end if over is None else self.times[over]
+
+    @cached_property
+    def has_leader(self) -> list[bool]:
+        followers_report = "convergence" not in (self.case.value.get("unjudged") or ())
+        return [world.has_leader(followers_report) for world in self.case.worlds]
+
+    def state_after(self, n: int) -> str:
+        world = self.case.worlds[n]
+        majority = world.situation.majority
+        if majority is not None:
+            if world.has_converged(majority):
+                return "led"
+            return "excused" if majority & self.case.starved_after(n) else "waiting"
+        if self.has_leader[n]:
+            return "led"
+        if world.verified.majority is None:
+            return "faulted"
+        return "excused" if world.faults.under_way else "unobserved"
+
+    @cached_property
+    def states(self) -> list[str]:
+        """One after each sorted op."""
+        return [self.state_after(n) for n in range(len(self.times))]
+
+    def members(self) -> Iterator[Hosts | None]:
+        """After each op: the verified majority after the last op that may end a stretch."""
+        members, worlds = None, self.case.worlds
+        for n, op in enumerate(self.case.sorted):
+            if op["process"] == "nemesis":
+                counts = op["type"] == "ok" and op["value"]["step"] != "arm"
+            else:
+                counts = op["f"] == "stopped" or bool(worlds[n].situation.known - worlds[n - 1].situation.known)
+            members = worlds[n].verified.majority if counts else members
+            yield members
+
+    def stretches(self) -> Iterator[Stretch]:
+        worlds = self.case.worlds
+        leaderless = [state not in ("led", "faulted") for state in self.states]
+        for first, over in spans(list(zip(leaderless, self.members(), strict=True))):
+            if leaderless[first]:
+                places = range(first, len(worlds) if over is None else over)
+                hosts = {h for n in places for h in worlds[n].situation.majority or worlds[n].verified.majority or ()}
+                invoked = [
+                    self.between(n, n + 1 if n + 1 < len(worlds) else None)
+                    for n in places
+                    if self.states[n] == "excused" and worlds[n].situation.majority is None
+                ]
+                yield Stretch(frozenset(hosts), self.between(first, over), invoked)
+
+    def acquits(self, stretch: Stretch, bound: float) -> bool:
+        begin, end = stretch.time
+        if end - begin <= bound:
+            return True
+        periods = [period for period in self.case.periods if period.host in stretch.hosts]
+        rest = length(outside(stretch.time, [*stretch.invoked, *(period.known_lost for period in periods)]))
+        error = max(op.get("time_error", 0) for op in self.case.sorted)
+        stalled = any(self.case.is_stall(p) and p.by_time[0] < end and begin < p.by_time[1] for p in periods)
+        if end - begin - rest > bound:
+            return False
+        return bool(rest <= min(bound + 2 * error, 2 * bound) or (stalled and end - begin <= 3 * bound))
+
+    def boots(self, host: str) -> Iterator[float]:
+        """How long each boot of a server took."""
+        worlds = self.case.worlds
+        booting = [world.situation.boots(host) for world in worlds]
+        alive = next((n for n, world in enumerate(worlds) if world.runs[host] is not None), None)
+        if alive is not None and self.case.sorted[alive]["f"] == "state":
+            booting[:alive] = [True] * alive
+        hindered = [unfits(world.faults.verified, host) for world in worlds]
+        excused = [self.between(n, over) for n, over in spans(hindered) if hindered[n]]
+        return (length(outside(self.between(n, over), excused)) for n, over in spans(booting) if booting[n])
+
+    def has_slow_boot(self) -> bool:
+        ensemble, bound = self.case.ensemble, self.case.bound("boot_s", 0, 15_000)
+        timed = ensemble.sids if self.case.group is None else ensemble.voters
+        return any(took > bound for host in timed for took in self.boots(host))
+
+    def longest_leaderless(self) -> float:
+        return max(
+            (length([self.between(n, over)]) for n, over in spans(self.has_leader) if not self.has_leader[n]), default=0
+        )
