@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from checker.history import HistoryError
+from checker.promises.base import Result
 from checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.referee import JUDGED, PROMISES, Trial
-from tests.checker.referee_case import INVALID, UNKNOWN, VALID
+from tests.checker.referee_case import INVALID, NOT_TESTED, UNKNOWN, VALID
 from tests.checker.referee_world import read
 
 WORDS = {True: VALID, False: INVALID, "unknown": UNKNOWN}
@@ -23,8 +24,12 @@ def checked(path: Path) -> Verdicts:
     return in_words(check(path))
 
 
+def word(result: Result) -> str:
+    return NOT_TESTED if {reason.code for reason in result.unknown} == {"not-tested"} else WORDS[result.valid]
+
+
 def in_words(found: Verdict) -> Verdicts:
-    judged = {result.name: WORDS[result.valid] for result in found.results if result.judged}
+    judged = {result.name: word(result) for result in found.results if result.judged}
     return {name: judged[name] for name in PROMISES if name in judged} | {"verdict": WORDS[found.valid]}
 
 
@@ -68,6 +73,9 @@ def compare_file(path: Path) -> tuple[Verdicts, list[Kind]]:
     measured = next(result.stats for result in verdict.results if result.name == "partial-connectivity")
     if measured != trial.figures():
         kinds.append(Kind("partial-connectivity", "one figure", "another"))
+    stats = next(result.stats for result in verdict.results if result.name == "convergence")
+    if stats and {**stats["account_s"], "longest_leaderless": stats["longest_leaderless_s"]} != trial.account():
+        kinds.append(Kind("account", "one figure", "another"))
     return referee, kinds
 
 
@@ -99,6 +107,6 @@ def compare_seeds(seeds: range) -> tuple[Counts, list[tuple[int, Kind]]]:
 
 
 def table(counts: Counts) -> str:
-    rows: list[tuple[str, ...]] = [("promise", VALID, INVALID, UNKNOWN)]
+    rows: list[tuple[str, ...]] = [("promise", VALID, INVALID, UNKNOWN, NOT_TESTED)]
     rows += [(name, *(f"{counts[name, word]:,}" for word in rows[0][1:])) for name in JUDGED]
     return "\n".join(f"{row[0]:15}" + "".join(f"{number:>12}" for number in row[1:]) for row in rows)

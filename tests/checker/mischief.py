@@ -22,6 +22,7 @@ MISCHIEF = {
     "lost-vote": 0.12,
     "disk-unread": 0.2,
     "lost-on-disk": 0.3,
+    "disk-ahead": 0.15,  # a server dies between writing a vote and reporting it
     "bad-history": 0.25,
     "bad-evidence": 0.1,
     "no-evidence": 0.08,
@@ -42,6 +43,9 @@ MISCHIEF = {
     "killed-leader": 0.06,  # before it has shown all its evidence
     "healed": 0.15,
     "starved": 0.2,
+    "outage": 0.3,  # of about one bound, with excuses in it
+    "witness": 0.3,  # reports are incomplete, and servers are asked for their status
+    "slow-boot": 0.05,
     "no-final-read": 0.1,
     "lost-event": 0.15,
     "lost-line": 0.06,
@@ -51,6 +55,9 @@ MISCHIEF = {
 # Some verdicts need two things to go wrong together: where the first may, the second often does.
 TOGETHER = (("host-order", "time-error"), ("host-order", "same-epoch"), ("lost-event", "slow-stepping-down"))
 
+TIDY = 0.35
+"""Part of the histories in which little goes wrong but an outage, so that no other reason hides the verdict on it."""
+
 
 def chances(rng: random.Random) -> dict[str, float]:
     """The chance of each kind of mischief in one run; 0 where it does not occur."""
@@ -58,4 +65,7 @@ def chances(rng: random.Random) -> dict[str, float]:
     for one, other in TOGETHER:
         if chance[one] and rng.random() < 0.6:
             chance[other] = 0.7
+    if rng.random() < TIDY:
+        chance = {name: p if rng.random() < 0.15 else 0.0 for name, p in chance.items()}
+        chance |= {"outage": 1.0, "witness": float(rng.random() < 0.4)}
     return chance

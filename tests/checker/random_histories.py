@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from tests.checker.random_outages import RandomOutages
 from tests.checker.random_reports import SECOND, Value
 from tests.checker.random_run import RandomRun
 
@@ -57,7 +58,7 @@ def shrinks(history: RandomHistory) -> Iterator[RandomHistory]:
 
 def random_history(seed: int) -> RandomHistory:
     rng = random.Random(seed)
-    run = RandomRun(rng)
+    run = RandomOutages(rng)
     run.play()
     ops = file_of(run)
     if rng.random() < GROUPED:
@@ -118,9 +119,11 @@ def in_groups(ops: list[Value], voters: list[str], rng: random.Random) -> list[V
     found = [{**ops[0], "value": {**ops[0]["value"], "groups": {"a": members["a"]} if later else members}}]
     if later:
         made = {"group": "b", "members": members["b"]}
-        found.append({"time": 0, "process": "controller", "type": "info", "f": "group", "value": made})
+        found.append(
+            {"time": rng.choice((0, 0, SECOND)), "process": "controller", "type": "info", "f": "group", "value": made}
+        )
     for op in ops[1:]:
-        if op["f"] not in ("state", "stored"):
+        if op["f"] not in ("state", "stored", "status"):
             found.append(op)
             continue
         groups = ["a"] + ["b"] * (rng.random() < chance)

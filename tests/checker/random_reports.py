@@ -125,7 +125,9 @@ class RandomReports:
         value: Value = {"accepted_epoch": self.accepted[host], "current_epoch": self.current[host]}
         if self.rng.random() < 0.5:
             value["granted"] = self.last_vote(host)
-        if self.goes_wrong("lost-on-disk"):
+        if self.goes_wrong("disk-ahead"):
+            value = {"accepted_epoch": self.epoch + 1, "granted": {"epoch": self.epoch + 1, "to": 1}}
+        elif self.goes_wrong("lost-on-disk"):
             field = self.rng.choice(("accepted_epoch", "current_epoch"))
             value[field] = max(0, value[field] + self.rng.choice((-1, 1)))
         if self.rng.random() < 0.1:

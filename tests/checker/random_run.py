@@ -17,7 +17,7 @@ class RandomRun(RandomReports):
             value |= {"accepted_epoch": self.accepted[host], "current_epoch": self.current[host]}
         self.report(host, "started", value)
         self.down.discard(host)
-        self.wait(0.1)
+        self.wait(20 if self.goes_wrong("slow-boot") else 0.1)
         self.look(host)
 
     def look(self, host: str) -> None:
@@ -439,6 +439,17 @@ class RandomRun(RandomReports):
         self.tell("controller", "info", "phase", {"phase": name})
         self.wait(0.2)
 
+    def storm(self) -> None:
+        rng = self.rng
+        self.phase("storm")
+        for _ in range(rng.randrange(not self.chance["outage"], 4)):
+            rng.choice(
+                (self.begin_fault, self.end_fault if self.faults else self.begin_fault, self.create, self.read)
+            )()
+            if rng.random() < 0.7:
+                self.react()
+            self.wait(300 if self.goes_wrong("long-wait") else rng.choice((0.5, 0.5, 5)))
+
     def play(self) -> None:
         rng = self.rng
         self.tell("controller", "info", "run", self.run_value())
@@ -448,15 +459,8 @@ class RandomRun(RandomReports):
         for _ in range(rng.randrange(3)):
             self.create()
         old = rng.random() < 0.1
-        if rng.random() < 0.7:
-            self.phase("storm")
-            for _ in range(rng.randrange(1, 4)):
-                rng.choice(
-                    (self.begin_fault, self.end_fault if self.faults else self.begin_fault, self.create, self.read)
-                )()
-                if rng.random() < 0.7:
-                    self.react()
-                self.wait(300 if self.goes_wrong("long-wait") else rng.choice((0.5, 0.5, 5)))
+        if self.chance["outage"] or rng.random() < 0.7:
+            self.storm()
         if rng.random() < 0.95:
             self.phase("core" if old else "majority")
             if rng.random() < 0.7:

@@ -20,6 +20,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.checker import referee_reports, referee_time, referee_values
+from tests.checker.referee_account import STATES, Account
 from tests.checker.referee_case import INVALID, NOT_JUDGED, NOT_TESTED, UNKNOWN, VALID, Case
 from tests.checker.referee_world import Value, in_order, read
 
@@ -92,6 +93,12 @@ class Trial:
             or bool(run.late)
             or any(case.never_got_the_processor() for case in self.cases)
         )
+
+    def account(self) -> dict[str, float]:
+        """The seconds in each state of the account, and `longest_leaderless`, to the millisecond."""
+        found = [{name: round(ns / 1e9, 3) for name, ns in Account(case).figures().items()} for case in self.cases]
+        totals = {state: round(sum(of[state] for of in found), 3) for state in STATES}
+        return totals | {"longest_leaderless": max((of["longest_leaderless"] for of in found), default=0)}
 
     def figures(self) -> dict[str, float]:
         """What `partial-connectivity` reports: the number of windows, and seconds to the millisecond."""

@@ -12,6 +12,8 @@ from tests.checker.referee_world import Interval, earliest, unfits
 
 Hosts = frozenset[str]
 
+STATES = ("led", "waiting", "faulted", "excused", "unobserved")
+
 
 def spans(values: Sequence[object]) -> list[tuple[int, int | None]]:
     """The longest runs of equal values: the place of the first, and that of the first one after it, if any."""
@@ -169,7 +171,10 @@ class Account:
         timed = ensemble.sids if self.case.group is None else ensemble.voters
         return any(took > bound for host in timed for took in self.boots(host))
 
-    def longest_leaderless(self) -> float:
-        return max(
-            (length([self.between(n, over)]) for n, over in spans(self.has_leader) if not self.has_leader[n]), default=0
-        )
+    def figures(self) -> dict[str, float]:
+        """The nanoseconds in each state, and the longest time without a leader."""
+        found = dict.fromkeys(STATES, 0.0)
+        for n, over in spans(self.states):
+            found[self.states[n]] += length([self.between(n, over)])
+        outages = [length([self.between(n, over)]) for n, over in spans(self.has_leader) if not self.has_leader[n]]
+        return found | {"longest_leaderless": max(outages, default=0)}

@@ -173,14 +173,14 @@ def writes(case: Case, hosts: Hosts, time: Interval) -> Iterator[tuple[str, Inte
     made = [op["value"]["group"] for op in before_phases if (op["process"], op["f"]) == ("controller", "group")]
     if case.group != [None, *(case.value.get("groups") or ()), *made][-1]:
         return
-    invoked = {}
+    invoked: dict[tuple[int, int], float] = {}
     for op in case.ops:
         if is_client(op) and op["f"] == "create":
+            begin = invoked.pop((op["process"], op["value"]), FOREVER)
             if op["type"] == "invoke":
                 invoked[op["process"], op["value"]] = op["time"]
-            elif (begin := invoked.pop((op["process"], op["value"]), None)) is not None and op["type"] == "ok":
-                if op.get("server") in hosts and time[0] <= begin <= op["time"] <= time[1]:
-                    yield op["server"], (begin, op["time"])
+            elif op["type"] == "ok" and op.get("server") in hosts and time[0] <= begin <= op["time"] <= time[1]:
+                yield op["server"], (begin, op["time"])
 
 
 def current(case: Case, host: str, time: Interval) -> list[Value]:

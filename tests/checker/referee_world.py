@@ -567,7 +567,8 @@ def periods(sorted_ops: list[Value], host: str) -> list[Period]:
             if not starved:
                 found.append(Period(host, n, []))
             found[-1].starved.append(op)
-        elif op["process"] == host and op["f"] == "recovered" and starved:
-            if all(op["index"] > other["index"] for period in found for other in period.starved):
+        elif (op["process"], op["f"]) == (host, "recovered") and starved:
+            in_turn = all(op["index"] > other["index"] for period in found for other in period.starved)
+            if in_turn:
                 found[-1].over, found[-1].recovered = n, op
     return found

@@ -1,0 +1,118 @@
+"""Outages of about one bound in a random run, and what may excuse, interrupt or contradict them."""
+
+from __future__ import annotations
+
+from tests.checker.random_reports import SECOND, Value
+from tests.checker.random_run import RandomRun
+
+DELAYS = (10**8, 15 * 10**7, 19 * 10**7, 2 * 10**8, 6 * 10**8, 2 * SECOND)
+"""Most histories have a detection time of 0.2 s."""
+
+
+class RandomOutages(RandomRun):
+    def run_value(self) -> Value:
+        rng, value = self.rng, super().run_value()
+        for name, choices in (("boot_s", (0.5, 2, 5)), ("detection_s", (0.1, 1, 3))):
+            if rng.random() < 0.25:
+                value["bounds"] = value.get("bounds", {}) | {name: rng.choice(choices)}
+        if self.chance["witness"] and rng.random() < 0.8:
+            value["complete_reports"] = False
+        if rng.random() < 0.03:
+            value["unjudged"] = ["convergence"]
+        return value
+
+    def storm(self) -> None:
+        super().storm()
+        if self.chance["outage"]:
+            self.wait(1)
+            self.rng.choice((self.lose_leader, self.lose_leader, self.isolate_leader))()
+
+    def lose_leader(self) -> None:
+        """With no fault.  Some servers may not notice, or not report it."""
+        for host in self.voters:
+            if host not in self.down and (host == self.leader or self.rng.random() < 0.8):
+                self.look(host)
+        self.linger(2)
+        self.elect()
+
+    def isolate_leader(self) -> None:
+        leader = self.leader or self.voters[0]
+        rest = [host for host in self.hosts if host != leader]
+        drops = {leader: rest} | {host: [leader] for host in rest}
+        value = {"fault": "alone", "step": "start", "effects": [{"drops": drops}]}
+        self.faults["alone"] = ("partition", value)
+        self.do("partition", value)
+        self.linger(1)
+        self.look(leader)
+        self.elect()
+
+    def linger(self, most_s: float) -> None:
+        interludes = [self.hiccup, self.hiccup, self.doubtful_fault, self.crash_loop, self.reboot]
+        interludes += [self.status, self.status, self.create] * bool(self.chance["witness"])
+        interludes = self.rng.sample(interludes, self.rng.choice((1, 2, 3)))
+        for _ in range(self.rng.randrange(6)):
+            self.wait(most_s)
+            self.rng.choice(interludes)()
+        self.wait(most_s)
+
+    def hiccup(self) -> None:
+        """A host is starved, or stands still.  The delay may be a stall, and may not be stated."""
+        rng = self.rng
+        host, delay = rng.choice((self.leader or "n1", *self.hosts)), rng.choice(DELAYS)
+        still = {"stood_still": True} if rng.random() < 0.3 else {}
+        stated = rng.random() < 0.85
+        for _ in range(rng.choice((1, 1, 1, 2))):
+            self.report(host, "starved", {"late_ns": delay, **still} if stated else still)
+            del self.told[-1][2]["host_time"]
+            self.now += delay
+        if rng.random() < 0.2:
+            self.hiccup()
+        self.now += rng.choice((0, SECOND, SECOND, 3 * SECOND))
+        if rng.random() < 0.95:
+            longest = {"longest_ns": rng.choice((delay, delay, *DELAYS))} if rng.random() < 0.7 else {}
+            self.report(host, "recovered", longest | still)
+
+    def doubtful_fault(self) -> None:
+        """A fault that fails, stays in doubt, or has no evidence."""
+        rng = self.rng
+        kind, effects = self.fault()
+        value = {"fault": "doubtful", "step": "start", "effects": effects}
+        answer = rng.choice(("fail", "fail", "fail", "info", "ok"))
+        self.nemesis("invoke", kind, value)
+        self.wait(rng.choice((0.1, 1, 5, 100 if rng.random() < 0.1 else 1)))
+        if rng.random() < 0.3:
+            rng.choice((self.hiccup, self.reboot, self.status))()
+        self.tell("nemesis", answer, kind, value)
+        if answer != "fail":
+            self.wait(4)
+            self.do(kind, {"fault": "doubtful", "step": "stop", "effects": []})
+
+    def restart(self, hosts: list[str], boot_s: float) -> None:
+        for host in hosts:
+            self.report(host, "stopped", {"how": "exit", "code": 1})
+            self.stored(host)
+        self.wait(1)
+        for host in hosts:
+            self.report(host, "started", {"sid": self.sid(host)})
+        self.wait(boot_s)
+
+    def crash_loop(self) -> None:
+        """A server exits a few times before it has booted."""
+        host = self.rng.choice(self.hosts)
+        for _ in range(self.rng.randrange(1, 4)):
+            self.restart([host], 1)
+        self.look(host)
+
+    def reboot(self) -> None:
+        hosts = self.rng.sample(self.hosts, self.rng.choice((1, 1, 2, len(self.hosts))))
+        self.restart(hosts, self.rng.choice((0.1, 1, 4, 30)))
+        for host in hosts:
+            self.look(host)
+
+    def status(self) -> None:
+        rng = self.rng
+        role = rng.choice(("LOOKING", "FOLLOWING", "FOLLOWING", "LEADING", "OBSERVING"))
+        more = {"leader": self.sid(rng.choice((self.last_leader or "n1", "n1"))), "epoch": rng.choice((self.epoch, 1))}
+        value = {"role": role} | {name: number for name, number in more.items() if rng.random() < 0.5}
+        host = rng.choice((self.leader or "n1", *self.hosts))
+        self.tell(host, "info", "status", value, time_error=rng.choice((0, 10**7, 5 * 10**8)))
