@@ -71,11 +71,10 @@ class Stretch:
         if length_ns <= bound_ns:
             return None
         excuses = [*starvation.lost(self.hosts, since, until), *self.pending]
-        waited_ns = sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
-        if length_ns - waited_ns <= bound_ns and (
-            waited_ns <= bound_ns + min(2 * world.error_ns, bound_ns)
-            or (length_ns <= 3 * bound_ns and starvation.stalled(self.hosts, since, until))
-        ):
+        excused_ns = length_ns - sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
+        parts = waits(since, until, [*excuses, *starvation.stalls(self.hosts, since, until)], bound_ns)
+        allowed_ns = bound_ns + min(2 * world.error_ns, bound_ns)
+        if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= allowed_ns for p in parts):
             return None
         code, why, servers = self._cause(world, since, until)
         times = f"for {seconds(length_ns)} s from {seconds(since)} s on (bound {seconds(bound_ns)} s)"

@@ -264,7 +264,8 @@ class Availability(Servers):
 
     def may_have_quorum(self, host: str) -> bool:
         """Whether the voters that may still be talking with `host`, itself included, hold a quorum."""
-        return self.electorate.may_have_quorum(self.conditions.sure, self.conditions.gone | self.booting, host)
+        booting = self.booting if self._reports_followers else 0  # else a follower may never report a state
+        return self.electorate.may_have_quorum(self.conditions.sure, self.conditions.gone | booting, host)
 
     def has_leader(self) -> bool:
         """Whether a server leads, and a quorum follows it that no fault has surely paused or cut from it.

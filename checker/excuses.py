@@ -47,6 +47,8 @@ class Excuse(NamedTuple):
     until: int
     restarts: bool
     """The clock starts again afterwards."""
+    only_ns: int = 0
+    """If positive, only this much of the time is excused, and nobody knows which part."""
 
 
 class Wait(NamedTuple):
@@ -73,21 +75,30 @@ class Wait(NamedTuple):
 def waits(since: int, until: int, excuses: Iterable[Excuse], bound_ns: int) -> list[Wait]:
     """Divides a time at the excuses that restart the clock, and subtracts the others.  Excuses may overlap."""
     parts: list[Wait] = []
-    began = now = since
-    waited = 0
-    overdue_at: int | None = None
+    stops: list[Excuse] = []
     within = sorted(excuse for excuse in excuses if excuse.since < until and excuse.until > since)
     for excuse in [*within, Excuse(until, until, True)]:
-        if excuse.since > now:
-            if overdue_at is None and waited + excuse.since - now > bound_ns:
-                overdue_at = now + bound_ns - waited
-            waited += excuse.since - now
-        now = max(now, excuse.until)
         if excuse.restarts:
-            if waited:
-                parts.append(Wait(began, excuse.since, waited, overdue_at))
-            began, waited, overdue_at = now, 0, None
-    return parts
+            parts.append(_wait(since, excuse.since, stops, bound_ns))
+            since = max(since, excuse.until)
+            stops = [stop for stop in stops if stop.until > since]
+        else:
+            stops.append(excuse)
+    return [wait for wait in parts if wait.waited_ns > 0]
+
+
+def _wait(since: int, until: int, stops: list[Excuse], bound_ns: int) -> Wait:
+    """`stops`: the excuses that stop the clock, sorted; none begins after `until`."""
+    waited = -sum(max(0, min(stop.only_ns, min(stop.until, until) - max(stop.since, since))) for stop in stops)
+    now = since
+    overdue_at: int | None = None
+    for stop in [*(stop for stop in stops if not stop.only_ns), Excuse(until, until, False)]:
+        if stop.since > now:
+            if overdue_at is None and waited + stop.since - now > bound_ns:
+                overdue_at = now + bound_ns - waited
+            waited += stop.since - now
+        now = max(now, stop.until)
+    return Wait(since, until, waited, overdue_at)
 
 
 class Period:
@@ -108,6 +119,12 @@ class Period:
 
     def is_stall(self, detection_ns: int) -> bool:
         return (self.until - self.since if self.delay_ns is None else self.delay_ns) >= detection_ns
+
+    def excuse(self, detection_ns: int) -> Excuse:
+        """What the host may have lost.  One that only stood still lost its delay, and no more."""
+        delay_ns = self.delay_ns or 0
+        only_ns = delay_ns if self.stood_still and delay_ns < self.until - self.since else 0
+        return Excuse(self.earliest, self.latest, self.is_stall(detection_ns), only_ns)
 
     @property
     def late_until(self) -> int:
@@ -156,16 +173,16 @@ class Starvation:
         `error_ns`: the greatest `time_error` of the history so far.
         """
         periods = self._near(hosts, since - 2 * error_ns, until + 2 * error_ns)
-        return [Excuse(p.earliest, p.latest, p.is_stall(self._detection_ns)) for p in periods]
+        return [period.excuse(self._detection_ns) for period in periods]
 
     def lost(self, hosts: Iterable[str], since: int, until: int) -> list[Excuse]:
         """The times that one of these hosts is known to have lost: at least all that touch the given time."""
         return [Excuse(p.since, p.late_until, False) for p in self._near(hosts, since, until)]
 
-    def stalled(self, hosts: Iterable[str], since: int, until: int) -> bool:
-        """Whether one of these hosts had a stall between the two times."""
+    def stalls(self, hosts: Iterable[str], since: int, until: int) -> list[Excuse]:
+        """The stalls of these hosts, by the `time` of their ops: at least all that touch the given time."""
         periods = self._near(hosts, since, until)
-        return any(p.since < until and p.until > since and p.is_stall(self._detection_ns) for p in periods)
+        return [Excuse(p.since, p.until, True) for p in periods if p.is_stall(self._detection_ns)]
 
     def _near(self, hosts: Iterable[str], since: int, until: int) -> list[Period]:
         near: list[Period] = []

@@ -359,7 +359,7 @@ class Convergence:
             self._close(None)
         while self.closed:
             self._conclude(self.closed.popleft())
-        self.account.close(self.world.end)
+        self.account.close(self.world.now)
         return self.suspects
 
     def finish(self) -> Result:

@@ -195,8 +195,8 @@ class SteppingDown:
     def close(self) -> list[Loss]:
         """Judges what is left, since the history is at its end.  Returns the suspects, for the witnesses."""
         for host in list(self.lost):
-            self._judge(self.lost.pop(host), self.world.end, [], self.world.end)
-        self._time_doubts([], self.world.end)
+            self._judge(self.lost.pop(host), self.world.end, [], self.world.now)
+        self._time_doubts([], self.world.now)
         return [loss for loss in self.too_long if self._waited_ns(loss) > self.bound_ns]
 
     def finish(self) -> Result:

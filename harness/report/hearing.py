@@ -67,7 +67,7 @@ def hearing(
         if until is None:
             until = 0 if account is None else account.world.now // US
     if account is not None:
-        account.close(account.world.end)
+        account.close(account.world.now)
     return known.columns() | {"until": until}, [] if account is None else account.outages
 
 

@@ -8,7 +8,7 @@ from functools import cached_property
 from itertools import accumulate
 
 from tests.checker.referee_case import Case
-from tests.checker.referee_world import Interval, earliest, unfits
+from tests.checker.referee_world import Interval, unfits
 
 Hosts = frozenset[str]
 
@@ -34,14 +34,6 @@ def length(parts: Iterable[Interval]) -> float:
     return sum(end - begin for begin, end in parts)
 
 
-def history_ends(case: Case) -> float:
-    """Where spans end with the history."""
-    known = [op["time"] for op in case.sorted if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
-    known += [earliest(op) for op in case.sorted if op["f"] == "state"]
-    ends = [max([op["time"], *known]) for op in case.sorted if op["process"] == "controller" and op["f"] == "end"]
-    return float(min(max(op["time"] for op in case.sorted), case.known_until(), *ends))
-
-
 def waits_run_out(
     case: Case, hosts: Hosts, time: Interval, bound: float, failed: list[Interval], unobserved: list[Interval]
 ) -> list[float]:
@@ -50,13 +42,13 @@ def waits_run_out(
     stalls = [period.may_have_lost for period in periods if case.is_stall(period)]
     found = []
     for wait in outside(time, [*stalls, *unobserved]):
-        stops = list(failed)
+        stops, left = list(failed), bound
         for period in periods:
             begin, end = period.may_have_lost
-            if period.stood_still:
-                end = min(end, max(begin, wait[0]) + period.delay)
-            stops.append((begin, end))
-        left = bound
+            if period.stood_still and period.delay < length([period.by_time]):
+                left += max(0, min(period.delay, min(end, wait[1]) - max(begin, wait[0])))
+            else:
+                stops.append((begin, end))
         for begin, end in outside(wait, stops):
             if end - begin > left:
                 found.append(begin + left)
@@ -73,6 +65,27 @@ class Stretch:
     """The times in which an `invoke` excused it."""
 
 
+def acquits(case: Case, stretch: Stretch, bound: float) -> bool:
+    time = (stretch.time[0], min(stretch.time[1], case.known_until()))
+    if length([time]) <= bound:
+        return True
+    periods = [period for period in case.periods if period.host in stretch.hosts]
+    excused = [*stretch.invoked, *(period.known_lost for period in periods)]
+    waits = outside(time, [period.by_time for period in periods if case.is_stall(period)])
+    error = max(op.get("time_error", 0) for op in case.sorted)
+    return (
+        length([time]) - length(outside(time, excused)) <= bound
+        and length([time]) <= 3 * bound
+        and all(length(outside(wait, excused)) <= bound + min(2 * error, bound) for wait in waits)
+    )
+
+
+def by_greatest_time(case: Case, first: int, over: int | None) -> Interval:
+    """From one sorted op to another, or to the last."""
+    times = [op["time"] for op in case.sorted]
+    return max(times[: first + 1]), max(times if over is None else times[: over + 1])
+
+
 class Account:
     """The state of each instant of a run, or of one of its groups."""
 
@@ -81,7 +94,7 @@ class Account:
         greatest = list(accumulate((op["time"] for op in case.sorted), max))
         after = list(zip(greatest, case.sorted, case.worlds, strict=True))
         stops = [time for time, op, world in after if op["f"] == "stopped" and world.phase == "end"]
-        self.end = min([history_ends(case), *stops])
+        self.end = min([greatest[-1], *stops])
         runs = [time for time, _, world in after if any(world.runs[voter] for voter in case.ensemble.voters)]
         made = [
             op["time"]
@@ -97,8 +110,7 @@ class Account:
 
     @cached_property
     def has_leader(self) -> list[bool]:
-        followers_report = "convergence" not in (self.case.value.get("unjudged") or ())
-        return [world.has_leader(followers_report) for world in self.case.worlds]
+        return [world.has_leader() for world in self.case.worlds]
 
     def state_after(self, n: int) -> str:
         world = self.case.worlds[n]
@@ -142,18 +154,6 @@ class Account:
                     if self.states[n] == "excused" and worlds[n].situation.majority is None
                 ]
                 yield Stretch(frozenset(hosts), self.between(first, over), invoked)
-
-    def acquits(self, stretch: Stretch, bound: float) -> bool:
-        begin, end = stretch.time
-        if end - begin <= bound:
-            return True
-        periods = [period for period in self.case.periods if period.host in stretch.hosts]
-        rest = length(outside(stretch.time, [*stretch.invoked, *(period.known_lost for period in periods)]))
-        error = max(op.get("time_error", 0) for op in self.case.sorted)
-        stalled = any(self.case.is_stall(p) and p.by_time[0] < end and begin < p.by_time[1] for p in periods)
-        if end - begin - rest > bound:
-            return False
-        return bool(rest <= min(bound + 2 * error, 2 * bound) or (stalled and end - begin <= 3 * bound))
 
     def boots(self, host: str) -> Iterator[float]:
         """How long each boot of a server took."""

@@ -6,7 +6,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
 
-from tests.checker.referee_account import Account, Hosts, Stretch, history_ends, outside, spans, waits_run_out
+from tests.checker.referee_account import (
+    Account,
+    Hosts,
+    Stretch,
+    acquits,
+    by_greatest_time,
+    outside,
+    spans,
+    waits_run_out,
+)
 from tests.checker.referee_case import UNKNOWN, Case
 from tests.checker.referee_world import (
     FOREVER,
@@ -102,10 +111,13 @@ def later_ends(case: Case, n: int, hosts: Hosts, of_leader: bool) -> list[int]:
 
 
 def closes(case: Case, n: int | None, hosts: Hosts, of_leader: bool) -> float:
-    """When the span that the op at place n ends is over, or one that no op ends, as far as silence means something."""
+    """When the span that the op at place n ends is over, or one that no op ends."""
     if n is None:
-        return history_ends(case)
-    return min(earliest(case.sorted[n]), case.known_until(), *later_ends(case, n, hosts, of_leader))
+        known = [op["time"] for op in case.sorted if op["process"] == "nemesis" and op["value"]["step"] != "arm"]
+        known += [earliest(op) for op in case.sorted if op["f"] == "state"]
+        ends = [max([op["time"], *known]) for op in case.sorted if op["process"] == "controller" and op["f"] == "end"]
+        return float(min([max(op["time"] for op in case.sorted), *ends]))
+    return min([earliest(case.sorted[n]), *later_ends(case, n, hosts, of_leader)])
 
 
 def unbroken(case: Case, holds: Sequence[Hosts | None], of_leader: bool) -> Iterator[Span]:
@@ -227,6 +239,7 @@ def signs_of_stepping_down(case: Case, hosts: Hosts, time: Interval) -> list[Int
 
 def accuse(case: Case, span: Span, time: Interval, bound: float, *, of_leader: bool) -> tuple[list[float], bool]:
     """When the bound ran out in a measured time, and whether only witnesses keep that from having happened."""
+    time = (time[0], min(time[1], case.known_until()))
     ran_out = waits_run_out(case, span.hosts, time, bound, span.failed, [])
     if not ran_out or case.value.get("complete_reports", True):
         return ran_out, False
@@ -292,7 +305,7 @@ def convergence(case: Case) -> str:
     tested = contradicted = False
     for window in measured(case, [world.situation.majority for world in case.worlds], of_leader=False):
         led = may_have_converged(case, spells, window.hosts)
-        tested |= any(max(begin, window.begin) <= min(end, window.end) for begin, end in led)
+        tested |= any(begin <= window.end and window.begin <= end for begin, end in led)
         for time in outside((window.begin, window.end), led):
             more, saved = accuse(case, window, time, bound, of_leader=False)
             ran_out += more
@@ -301,7 +314,7 @@ def convergence(case: Case) -> str:
     unknown = (
         contradicted
         or not (is_shown(case, "majority") and is_shown(case, "everyone"))
-        or not all(account.acquits(stretch, bound) for stretch in account.stretches())
+        or not all(acquits(case, stretch, bound) for stretch in account.stretches())
         or account.has_slow_boot()
     )
     return case.of_time(ran_out, unknown=unknown, tested=tested)
@@ -344,7 +357,6 @@ def stepping_down(case: Case) -> str:
     """Judges every span: the referee's histories are too short to reach the limit of 1,000."""
     settings = case.value["settings"]
     bound = case.bound("stepping_down_s", max(settings.get("init_limit", 0), settings.get("sync_limit", 0)) + 2, 1000)
-    account = Account(case)
     alone = [world.lead_without_quorum() for world in case.worlds]
     ran_out: list[float] = []
     stretches = []
@@ -359,14 +371,14 @@ def stepping_down(case: Case) -> str:
             contradicted |= saved
             ending = {} if span.over is None else case.sorted[span.over]
             tested |= (ending.get("process"), ending.get("f")) == (leader, "state")
-            failed = [account.between(*places) for places in span.failed_places]
-            stretches.append(Stretch(hosts, account.between(span.first, span.over), failed))
+            failed = [by_greatest_time(case, *places) for places in span.failed_places]
+            stretches.append(Stretch(hosts, by_greatest_time(case, span.first, span.over), failed))
         in_doubt = [
             lost and leader not in world.situation.fit and not unfits(world.faults.verified, leader)
             for lost, world in after
         ]
-        stretches += [Stretch(hosts, account.between(n, over), []) for n, over in spans(in_doubt) if in_doubt[n]]
-    unknown = contradicted or not all(account.acquits(stretch, bound) for stretch in stretches)
+        stretches += [Stretch(hosts, by_greatest_time(case, n, over), []) for n, over in spans(in_doubt) if in_doubt[n]]
+    unknown = contradicted or not all(acquits(case, stretch, bound) for stretch in stretches)
     return case.of_time(ran_out, unknown=unknown, tested=tested)
 
 

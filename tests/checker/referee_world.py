@@ -129,6 +129,7 @@ class Ensemble:
     voters: tuple[str, ...]
     groups: tuple[frozenset[int], ...]
     weights: dict[int, int]
+    followers_report: bool
     known: dict[frozenset[int], bool] = field(default_factory=dict)
     """What `is_quorum` found: it is asked of few sets, and often."""
 
@@ -149,6 +150,7 @@ class Ensemble:
             tuple(voters),
             tuple(frozenset(group) & voting for group in groups),
             {sid: weights.get(sid, 1) for sid in voting},
+            "convergence" not in (run.get("unjudged") or ()),
         )
 
     def is_quorum(self, sids: Iterable[int]) -> bool:
@@ -236,8 +238,11 @@ class Situation:
     def boots(self, host: str) -> bool:
         return self.runs[host] is True and host not in self.known
 
+    def is_stopped(self, host: str) -> bool:
+        return self.runs[host] is False or ("paused", host) in self.sure
+
     def is_gone(self, host: str) -> bool:
-        return self.runs[host] is False or self.boots(host) or ("paused", host) in self.sure
+        return self.is_stopped(host) or self.boots(host)
 
     def hears_well(self, a: str, b: str) -> bool:
         return ("drops", a, b) not in self.possible and ("degraded", a, b) not in self.possible
@@ -301,7 +306,8 @@ class Situation:
         return [
             voter
             for voter in self.ensemble.voters
-            if not self.is_gone(voter) and not self.does_not_hear(voter, host) and not self.does_not_hear(host, voter)
+            if not (self.is_gone(voter) if self.ensemble.followers_report else self.is_stopped(voter))
+            if not self.does_not_hear(voter, host) and not self.does_not_hear(host, voter)
         ]
 
 
@@ -346,7 +352,7 @@ class World:
             if self.is_established(leader)
         )
 
-    def has_leader(self, followers_report: bool) -> bool:
+    def has_leader(self) -> bool:
         """Whether a leader that is not gone holds a quorum with the voters that follow it and may talk with it."""
         ensemble = self.situation.ensemble
         for leader, state in self.states.items():
@@ -354,8 +360,7 @@ class World:
                 company = [
                     voter
                     for voter in self.situation.company(leader)
-                    if self.runs[voter]
-                    if not followers_report or follows(self.states[voter], state, ensemble.sids[leader])
+                    if not ensemble.followers_report or follows(self.states[voter], state, ensemble.sids[leader])
                 ]
                 if ensemble.are_quorum({leader, *company}):
                     return True
@@ -537,7 +542,8 @@ class Period:
 
     @property
     def by_time(self) -> Interval:
-        return self.starved[0]["time"], self.recovered["time"] if self.recovered else FOREVER
+        begin = self.starved[0]["time"]
+        return begin, max(begin, self.recovered["time"]) if self.recovered else FOREVER
 
     @property
     def delay(self) -> float:
@@ -551,7 +557,8 @@ class Period:
 
     @property
     def may_have_lost(self) -> Interval:
-        return min(map(earliest, self.starved)), latest(self.recovered) if self.recovered else FOREVER
+        begin = min(map(earliest, self.starved))
+        return begin, max(begin, latest(self.recovered)) if self.recovered else FOREVER
 
     @property
     def known_lost(self) -> Interval:

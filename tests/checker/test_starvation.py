@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-import checker.starvation
+import checker.excuses
 from checker.verdict import Verdict, check
 from checker.vocabulary import Recovered
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut, good
@@ -47,7 +47,7 @@ def broken(verdict: Verdict) -> set[str]:
 
 
 def test_the_docs_of_the_module_are_right() -> None:
-    assert doctest.testmod(checker.starvation).failed == 0
+    assert doctest.testmod(checker.excuses).failed == 0
 
 
 def test_a_host_is_fit_again_when_it_has_recovered() -> None:
