@@ -19,6 +19,10 @@ from harness.cli.export import FORMATS
 from harness.cli.onethrone import onethrone as program
 from harness.cli.options import RunPath
 from harness.serve.server import serving
+from nemesis import schedule as schedules
+from nemesis import storm
+from nemesis.faults import KINDS as FAULT_KINDS
+from nemesis.faults import Fault
 from tests.harness.serving import get
 from tests.journeys import record
 from tests.journeys.command import Ended, onethrone
@@ -128,11 +132,16 @@ def shows_its_faults(ended: Ended, run: Run) -> None:
     assert not Path("results").exists()
 
 
+def usual_faults(folder: Path) -> list[Fault]:
+    """The faults of a run that any host can do.  The simulator draws others too, which a kernel may refuse."""
+    faults = schedules.load(folder / "schedule.json").faults
+    return [fault for fault in faults if FAULT_KINDS[fault.kind].needs not in (storm.NETEM, storm.DEVICE_MAPPER)]
+
+
 def runs_it_again(ended: Ended, run: Run) -> None:
     """Hosts never behave the same twice, so a failure may not come again.  But a correct server stays correct."""
     again = ended.expect(0, 2, *([1] if run.code == 1 else [])).folder
-    faults = [json.loads((folder / "schedule.json").read_bytes())["faults"] for folder in (again, run.folder)]
-    assert faults[0] == faults[1]
+    assert usual_faults(again) == usual_faults(run.folder)
     assert "--trust" not in onethrone("run", "--schedule", again, "--dry-run").expect(0).stdout, "it was made here"
 
 
@@ -207,6 +216,8 @@ def command(column: str, run: Run) -> Ended:
     words = [values.get(word, word) for word in COLUMNS[column].line.split()]
     if column == "simulate" and not (run.folder / "simulated.json").exists():
         words += ["--seeds", "0:2"]
+    if column == "run" and (run.folder / "simulated.json").exists():
+        words += ["--kinds", ",".join(sorted({fault.kind for fault in usual_faults(run.folder)}))]
     if words[0] in ("run", "shrink", "bisect") and not run.kind.endswith("untrusted"):
         words += ["--trust", "--yes-i-own-these-hosts"]
     return onethrone(*words)
