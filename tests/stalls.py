@@ -132,7 +132,7 @@ def main() -> int:
     wrong = 0
     print(f"{'case':24}{'stalls':8}{'answer':8}verdict")
     with ThreadPoolExecutor(options.labs) as pool:
-        for row in pool.map(lambda job: run(*job, hosts, options.results), jobs):
+        for row in pool.map(lambda job: run(job[0], job[1], hosts, options.results), jobs):
             wrong += not row.right
             print(f"{row.case:24}{row.stalls:<8}{'right' if row.right else 'WRONG':8}{row.summary}", flush=True)
     print(f"{len(jobs) - wrong} of {len(jobs)} answers are right.  The runs are in {options.results}.")
