@@ -10,7 +10,7 @@ import pytest
 
 from checker import names
 from checker.effects import ON_HOSTS
-from checker.summary import sentence
+from checker.summary import summarize
 from checker.vacuity import Happened
 from checker.verdict import check
 from nemesis.faults import KINDS
@@ -51,7 +51,7 @@ def test_the_summary_names_the_first_violation_of_safety_although_liveness_broke
 
 def test_without_a_violation_of_safety_the_summary_names_the_first_of_all() -> None:
     verdict = check(HISTORIES / "bad-majority-without-a-leader.jsonl")
-    assert verdict.summary == sentence(False, {r.name: r for r in verdict.results}, [], [], Happened())
+    assert verdict.summary == summarize(False, {r.name: r for r in verdict.results}, [], [], Happened()).text
     assert verdict.violations[0].message in verdict.summary
     assert "convergence broken; first at" in verdict.summary
 

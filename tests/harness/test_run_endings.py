@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from checker.names import ORDER
+from checker.verdict import check
 from harness import HarnessError, UsageError
 from harness.runs import run as runs
 from tests.checker.story import Story, good
@@ -121,8 +122,8 @@ def test_every_output_of_a_run_gives_the_same_verdict(
         CTRL_C: ["Interrupted by SIGINT."],
     }
     assert failure == lines[ending.error]
-    first = sentence.partition(" s: ")[2].removesuffix(".")
-    pages_say(folder, ending.word, sentence, first if ending.word == "invalid" else sentence)
+    violations = check(folder).violations
+    pages_say(folder, ending.word, sentence, violations[0].message if violations else sentence)
     assert ("planted bug half-quorum" in facts(folder)["system"]) == (PLANTED in ending.changes)
 
     code, out, _ = command(capsys, *RUN, tmp_path, "--json")

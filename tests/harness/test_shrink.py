@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from checker.history import Op
+from checker.names import CODES
 from checker.verdict import check
 from harness import UsageError
 from harness.campaign import follow
@@ -21,8 +22,10 @@ from harness.campaign.journal import Job
 from harness.campaign.plan import SIMULATOR
 from harness.cli.onethrone import main
 from harness.results import explained
-from harness.shrink import NotReproduced, Shrunk, shrink
+from harness.shrink import NotReproduced, Shrunk, case_file, shrink
+from harness.shrink.failing import Failing
 from harness.shrink.narrative import story
+from harness.shrink.search import Case
 from harness.simulator.run import judge, simulate
 from harness.simulator.simulated_run import SimulatorSettings
 from nemesis import schedule as schedules
@@ -101,7 +104,7 @@ def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: Sh
     assert found is not None
     assert found.difference is not None
     assert found.difference.passing.startswith("without f")
-    said = follow.said(Job("g1", "shrink", SIMULATOR), tmp_path, 0, "", tmp_path / "out", tmp_path / "log")
+    said = follow.said(Job("g1", "shrink", SIMULATOR), tmp_path, 0, "", tmp_path)
     assert said["folder"] == "small"
     assert said["why"] == found.in_words() != []
 
@@ -293,3 +296,14 @@ def test_a_fault_is_told_by_what_it_did() -> None:
         "n1 leads epoch 4; the links between n1 and n2 and n3 are cut; n1 leads epoch 4 no more; "
         "n2 is killed; n2 is started again."
     )
+
+
+def test_a_case_has_to_break_the_promise_in_the_same_way() -> None:
+    kept = case_file.load(Path(__file__).parents[1] / "bugs" / "trunc-skipped.json")
+    case = Case(kept.schedule, (kept.seed,), kept.knobs)
+    failing = Failing("durability", kept.bug, kept.settings, runs_max=3)
+    (code, *_) = (code for code in failing.outcome(case, kept.seed).codes if CODES[code].promise == "durability")
+    failing.code = code
+    assert failing.fails(case, kept.seed)
+    failing.code = "garbage-read"
+    assert not failing.fails(case, kept.seed)
