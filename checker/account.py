@@ -35,7 +35,7 @@ from checker.excuses import Excuse, Wait, waits
 from checker.history import Op
 from checker.promises.base import Reason, seconds
 from checker.servers import FOR_EVER
-from checker.vocabulary import FaultOp, Stopped
+from checker.vocabulary import Stopped
 
 LED: Final = "led"
 WAITING: Final = "waiting"
@@ -165,70 +165,84 @@ class Account:
         self._bound_ns = bound_ns
         self._record = record
         self._began: int | None = None
-        self._closed = False
+        self._open = False
         self._state_since = 0
         self._stretch: Stretch | None = None
         self._pending = False
         self._members: frozenset[str] | None = None
         """The majority that verified faults left when the clock last started."""
         self._revision = self._leaders_revision = -1
-        self._booting = self._heard_of = 0  # sets of hosts, as in `Conditions`
+        self._booting, self._unheard = 0, world.servers  # sets of hosts, as in `Conditions`
         self._boot_since: dict[str, int] = {}
         self._boot_ns: dict[str, int] = {}
 
     def feed(self, op: Op) -> None:
         world = self.world
-        kind = type(op.value)
-        changed = world.revision != self._revision or kind is FaultOp
+        changed = world.revision != self._revision or op.process == "nemesis"
         if not changed and world.leaders_revision == self._leaders_revision:
             return
         self._revision, self._leaders_revision = world.revision, world.leaders_revision
-        majority = world.majority
-        self.converged = majority is not None and world.leader_of(majority) is not None
+        self.converged = has_leader = False
+        if world.followers:
+            self.converged = world.converged()
+            has_leader = self.converged or world.has_leader()
         now = world.now if world.now > world.created else world.created
-        if kind is Stopped and world.conditions.phase == "end":
-            self.close(now)
-        if self._closed or (self._began is None and not self._begin(now)):
-            return
         if changed:
-            self._time_boots(now)
-            if world.verified_majority != self._members and (op.type == "ok" or kind is Stopped or world.joined is op):
-                self._members = world.verified_majority
-                self._end_stretch(now)
-        has_leader = self.converged or world.has_leader()
+            self._note_conditions(op, now)
+        if not self._open:
+            return
         if has_leader is not (self.leaderless_since is None):
             self._count_leaderless(now, has_leader)
-        state = self._state(has_leader)
-        if changed or state != self.state:
+        if world.majority is None:
+            state = LED if has_leader else self._state_without_majority()
+        else:
+            state = (
+                LED if self.converged else EXCUSED if world.conditions.starvation.now and self._starved() else WAITING
+            )
+        if state != self.state or (changed and state != LED and state != FAULTED):  # noqa: PLR1714 - faster
             self._enter(state, now)
 
     def close(self, now: int) -> None:
         """Ends the account at this run time, in ns.  Later calls change nothing."""
-        if not self._closed and self._began is not None:
+        if self._open:
             now = max(now, self._state_since)
             self._enter(None, now)
             self._count_leaderless(now, True)
             for host in self.world.effects.hosts_down(self._booting):
                 self._stop_boot_clock(host, now)
-        self._closed = True
+        self._began, self._open = self._began or now, False
 
-    def _begin(self, now: int) -> bool:
-        if (self.world.known | self.world.booting) & self.world.electorate.voters:
-            self._began = now
-        return self._began is not None
-
-    def _state(self, has_leader: bool) -> str:
+    def _note_conditions(self, op: Op, now: int) -> None:
+        """Opens and closes the account, times the boots, and ends the stretch if the majority's members changed."""
         world = self.world
-        if world.majority is not None:
-            if self.converged:
-                return LED
-            starved = world.conditions.starvation.now
-            return EXCUSED if starved and not world.majority.isdisjoint(world.effects.hosts_down(starved)) else WAITING
-        if has_leader:
-            return LED
-        if world.verified_majority is None:
+        stopped = type(op.value) is Stopped
+        if stopped and world.conditions.phase == "end":
+            self.close(now)
+        elif self._began is None and (world.known | world.booting) & world.electorate.voters:
+            self._began, self._open = now, True
+        if not self._open:
+            return
+        if (
+            world.booting != self._booting
+            or self._unheard
+            or self._boot_ns
+            or (world.booting and world.conditions.verified)
+        ):
+            self._time_boots(now)
+        if (stopped or op.type == "ok" or world.joined is op) and (
+            members := world.verified_majority()
+        ) != self._members:
+            self._members = members
+            self._end_stretch(now)
+
+    def _starved(self) -> bool:
+        starved = self.world.effects.hosts_down(self.world.conditions.starvation.now)
+        return not frozenset(starved).isdisjoint(self.world.majority or ())
+
+    def _state_without_majority(self) -> str:
+        if self.world.verified_majority() is None:
             return FAULTED
-        return EXCUSED if world.conditions.under_way else UNOBSERVED
+        return EXCUSED if self.world.conditions.under_way else UNOBSERVED
 
     def _enter(self, state: str | None, now: int) -> None:
         world = self.world
@@ -237,8 +251,9 @@ class Account:
         if state in (None, LED, FAULTED):
             self._end_stretch(now)
         else:
-            hosts = world.majority or world.verified_majority or frozenset()
-            self._end_pending(now)
+            hosts = world.majority or world.verified_majority() or frozenset()
+            if self._pending:
+                self._end_pending(now)
             if self._stretch is None:
                 self._stretch = Stretch(hosts, now)
             stretch = self._stretch
@@ -251,14 +266,15 @@ class Account:
         self.state, self._state_since = state, now
 
     def _end_pending(self, now: int) -> None:
-        if self._pending and self._stretch is not None and len(self._stretch.pending) < SPANS_MAX:
+        if self._stretch is not None and len(self._stretch.pending) < SPANS_MAX:
             self._stretch.pending.append(Excuse(self._state_since, now, False))
         self._pending = False
 
     def _end_stretch(self, now: int) -> None:
         stretch = self._stretch
         if stretch is not None:
-            self._end_pending(now)
+            if self._pending:
+                self._end_pending(now)
             self._stretch, stretch.until = None, now
             if now - stretch.since > self._bound_ns and len(self.stretches) <= SPANS_MAX:
                 self.stretches.append(stretch)
@@ -275,11 +291,11 @@ class Account:
         """The clock of a boot runs while no verified fault keeps the server from work."""
         world = self.world
         effects, conditions = world.effects, world.conditions
-        if unannounced := world.known & ~self._heard_of & world.servers:  # it ran without a `started`
+        if unannounced := world.known & self._unheard:  # it ran without a `started`
             for host in effects.hosts_down(unannounced):
                 self._boot_since[host] = now if self._began is None else self._began
                 self._stop_boot_clock(host, now)
-        self._heard_of |= world.known | world.booting
+        self._unheard &= ~(world.known | world.booting)
         booting = world.booting & world.servers
         if booting and conditions.verified:
             booting &= ~effects.unfit(conditions.verified)
@@ -289,8 +305,9 @@ class Account:
             else:
                 self._stop_boot_clock(host, now)
         self._booting = booting
-        if self._boot_ns:
-            self._boot_ns = {host: ns for host, ns in self._boot_ns.items() if world.booting & effects.down[host]}
+        for host in list(self._boot_ns):
+            if not world.booting & effects.down[host]:
+                del self._boot_ns[host]
 
     def _stop_boot_clock(self, host: str, now: int) -> None:
         boot_ns = self._boot_ns[host] = self._boot_ns.get(host, 0) + now - self._boot_since[host]

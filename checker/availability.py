@@ -29,7 +29,7 @@ from checker.conditions import Conditions
 from checker.effects import Atom
 from checker.electorate import Electorate
 from checker.history import Op, Process
-from checker.servers import FOR_EVER, Servers, Serves
+from checker.servers import FOR_EVER, Servers, Serves, agree
 from checker.spells import Spells
 from checker.vocabulary import OnDisk, RunOp, State
 
@@ -65,11 +65,11 @@ class Availability(Servers):
         self.spells = Spells(hosts)
         self.majority: frozenset[str] | None = None
         """The majority that has to have a leader now."""
-        self.verified_majority: frozenset[str] | None = None
-        """The one that there would be if only verified faults had happened: no others, and no crashes."""
+        self.followers: dict[str, int] = {}
+        """For each server that leads: itself, and those that follow it.  A set of hosts is an `int` (`Conditions`)."""
         self.created = -FOR_EVER if created is None else created
         self.servers = self.effects.downs if created is None else self.electorate.voters
-        """The hosts that take part in the group; a set of hosts is an `int`, as in `Conditions`."""
+        """The hosts that take part in the group."""
         self.known = 0
         """The hosts whose servers run in a known state."""
         self.booting = 0
@@ -88,7 +88,7 @@ class Availability(Servers):
         """The first op after this time, in ns, leaves a copy of the world before it in `before`."""
         self.before: tuple[Servers, list[dict[str, Any]]] | None = None
         """The servers and the faults in force when the picture was due."""
-        self._fit = self._once_fit = self._claimants = self._joins = 0
+        self._fit = self._once_fit = self._members = self._joins = 0
         self._unheard = self.effects.downs
         self._reports_followers = "convergence" not in run.unjudged
         self._heard: dict[Process, _HeardUntil] = {host: _HeardUntil() for host in hosts}
@@ -120,8 +120,11 @@ class Availability(Servers):
             self.now = time
         heard = self._heard.get(op.process)
         if heard is not None:
-            heard.settled = max(heard.settled, op.latest)
-            self.error_ns = max(self.error_ns, op.time_error or 0)
+            error = op.time_error or 0
+            if time + error > heard.settled:  # noqa: PLR1730
+                heard.settled = time + error
+            if error > self.error_ns:  # noqa: PLR1730
+                self.error_ns = error
         if changed:
             self._unheard &= self.conditions.unheard
             if lost := self.known & self.conditions.stateless:
@@ -175,14 +178,24 @@ class Availability(Servers):
         """Returns whether that is new."""
         new = serves is not self.serves[host] and self.spells.feed(op, self.now, host, serves, leads)
         self.serves[host] = serves
-        if new and (leads or self._claimants):
-            down = self.effects.down[host]
-            self._claimants = self._claimants | down if leads and serves is not None else self._claimants & ~down
+        if new and (leads or self.followers):
+            self._regroup(host, serves, leads)
         if established is not (host in self.leading):
             self.find_leading()
             new = True
         self.leaders_revision += new
         return new
+
+    def _regroup(self, host: str, serves: Serves | None, leads: bool) -> None:
+        """Brings `followers` up to date with what `host` serves now."""
+        followers, down = self.followers, self.effects.down
+        followers.pop(host, None)
+        for leader in followers:
+            lead = self.serves[leader]
+            follows = serves is not None and lead is not None and agree(serves, lead)
+            followers[leader] = followers[leader] | down[host] if follows else followers[leader] & ~down[host]
+        if leads and serves is not None:
+            followers[host] = sum([down[h] for h, own in self.serves.items() if own is not None and agree(own, serves)])
 
     def _look(self) -> None:
         self.revision += 1
@@ -194,14 +207,8 @@ class Availability(Servers):
             self.crashed = (
                 (self.crashed | conditions.crashed) & self.electorate.voters & ~(self.known | conditions.sure)
             )
-        majority, verified = self.electorate.majority, conditions.verified
-        self.majority = majority(conditions.possible, conditions.sure, conditions.gone | self.booting, fit)
-        if verified == conditions.possible and not (self.crashed or self._unheard):
-            self.verified_majority = self.majority
-        else:
-            up = self.known | self.crashed
-            gone = effects.downs & ~up | effects.paused(verified)
-            self.verified_majority = majority(verified, verified, gone, up & ~effects.unfit(verified))
+        gone = conditions.gone | self.booting
+        self.majority, self._members = self.electorate.majority(conditions.possible, conditions.sure, gone, fit)
 
     # ---- what is ----
 
@@ -267,19 +274,32 @@ class Availability(Servers):
         booting = self.booting if self._reports_followers else 0  # else a follower may never report a state
         return self.electorate.may_have_quorum(self.conditions.sure, self.conditions.gone | booting, host)
 
+    def verified_majority(self) -> frozenset[str] | None:
+        """The majority that there would be if only verified faults had happened: no others, and no crashes."""
+        effects, verified = self.effects, self.conditions.verified
+        if verified == self.conditions.possible and not (self.crashed or self._unheard):
+            return self.majority
+        up = self.known | self.crashed
+        gone = effects.downs & ~up | effects.paused(verified)
+        return self.electorate.majority(verified, verified, gone, up & ~effects.unfit(verified))[0]
+
+    def converged(self) -> bool:
+        """Whether there is a healthy majority, one of its members leads, and all others follow it."""
+        members = self._members
+        for leader, followers in self.followers.items():
+            if members & self.effects.down[leader] and not members & ~followers:
+                return True
+        return False
+
     def has_leader(self) -> bool:
         """Whether a server leads, and a quorum follows it that no fault has surely paused or cut from it.
 
         Where `convergence` is not judged, the system may not report followers.  There every voter that runs counts.
         """
-        conditions, down = self.conditions, self.effects.down
-        for leader in self.effects.hosts_down(self._claimants & ~conditions.gone):
-            silent = conditions.gone
-            if self._reports_followers:
-                for voter in self.voters:
-                    if not self.follows(voter, leader):
-                        silent |= down[voter]
-            if self.electorate.may_have_quorum(conditions.sure, silent, leader):
+        gone, sure = self.conditions.gone, self.conditions.sure
+        for leader, followers in self.followers.items():
+            silent = gone | ~followers if self._reports_followers else gone
+            if not gone & self.effects.down[leader] and self.electorate.may_have_quorum(sure, silent, leader):
                 return True
         return False
 

@@ -24,21 +24,23 @@ class Electorate:
         self.quorums = run.quorums()
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
-        self._majorities: dict[tuple[int, int, int, int], frozenset[str] | None] = {}
+        self._majorities: dict[tuple[int, int, int, int], tuple[frozenset[str] | None, int]] = {}
 
-    def majority(self, possible: int, sure: int, gone: int, fit: int) -> frozenset[str] | None:
-        """The majority that has to have a leader under these effects, or None.
+    def majority(self, possible: int, sure: int, gone: int, fit: int) -> tuple[frozenset[str] | None, int]:
+        """The majority that has to have a leader under these effects, by names and as a set of bits; or None and 0.
 
         They are a quorum of voters, all fit, every pair hears each other both ways, and every other voter is gone, or
         cut from all of them in both directions.  There is at most one such set, since two quorums meet.
         """
         links = self.effects.links
         situation = (possible & links, sure & links, gone, fit)
-        if situation not in self._majorities:
+        majority = self._majorities.get(situation)
+        if majority is None:
             if len(self._majorities) > REMEMBERED_MAX:
                 self._majorities.clear()
-            self._majorities[situation] = self._find_majority(possible, sure, gone, fit)
-        return self._majorities[situation]
+            hosts = self._find_majority(possible, sure, gone, fit)
+            majority = self._majorities[situation] = hosts, sum(self.effects.down[host] for host in hosts or ())
+        return majority
 
     def _find_majority(self, possible: int, sure: int, gone: int, fit: int) -> frozenset[str] | None:
         if self._quorum(self.voters & fit) is None:

@@ -48,21 +48,6 @@ class Servers:
     def find_leading(self) -> None:
         self.leading = [host for host, state in self.states.items() if state is not None and state.established]
 
-    def leader_of(self, group: Iterable[str]) -> str | None:
-        """The leader in the group, established as far as is known, whom all others of the group follow; or None."""
-        for host in group:
-            if self.serves[host] is None:
-                return None
-        for host in group:
-            state = self.states[host]
-            if state is not None and state.role == "LEADING":
-                for member in group:
-                    if not self.follows(member, host):
-                        break
-                else:
-                    return host
-        return None
-
     def follows(self, host: str, leader: str) -> bool:
         """Whether `host` is the `leader`, or follows it in its epoch, in broadcast, as far as is known."""
         lead, serves = self.serves[leader], self.serves[host]

@@ -39,8 +39,9 @@ def _granted_twice(one: Granted, other: Granted) -> bool:
     return one.epoch == other.epoch and one.to != other.to and "nobody" not in (one.to, other.to)
 
 
-def _recency(report: Op) -> tuple[int, bool]:
-    return report.value.granted.epoch, report.value.granted.to != "nobody"
+def _is_later(report: Op, other: Op) -> bool:
+    vote, before = report.value.granted, other.value.granted
+    return bool(vote != before and keeps(before, vote))
 
 
 def in_words(vote: Granted, run: RunOp) -> str:
@@ -64,9 +65,10 @@ class Votes:
     def feed(self, op: Op) -> None:
         value, host = op.value, op.process
         if type(value) is Started:
-            known = [last for last in (self.said.get(host), self.on_disk.get(host)) if last is not None]
-            if known:
-                self.said[host] = self.on_disk[host] = max(known, key=_recency)
+            said, on_disk = self.said.get(host), self.on_disk.get(host)
+            later = on_disk if said is None or (on_disk is not None and _is_later(on_disk, said)) else said
+            if later is not None:
+                self.said[host] = self.on_disk[host] = later
             return
         vote = value.granted
         if vote is None:
