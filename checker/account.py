@@ -215,23 +215,16 @@ class Account:
     def _note_conditions(self, op: Op, now: int) -> None:
         """Opens and closes the account, times the boots, and ends the stretch if the majority's members changed."""
         world = self.world
-        stopped = type(op.value) is Stopped
-        if stopped and world.conditions.phase == "end":
+        booting, members = world.situation.booting, world.situation.verified_majority
+        if world.conditions.phase == "end" and type(op.value) is Stopped:
             self.close(now)
-        elif self._began is None and (world.known | world.booting) & world.electorate.voters:
+        elif self._began is None and (world.known | booting) & world.electorate.voters:
             self._began, self._open = now, True
         if not self._open:
             return
-        if (
-            world.booting != self._booting
-            or self._unheard
-            or self._boot_ns
-            or (world.booting and world.conditions.verified)
-        ):
+        if booting != self._booting or self._unheard or self._boot_ns or (booting and world.conditions.verified):
             self._time_boots(now)
-        if (stopped or op.type == "ok" or world.joined is op) and (
-            members := world.verified_majority()
-        ) != self._members:
+        if members != self._members and (op.type == "ok" or type(op.value) is Stopped or world.joined is op):
             self._members = members
             self._end_stretch(now)
 
@@ -240,7 +233,7 @@ class Account:
         return not frozenset(starved).isdisjoint(self.world.majority or ())
 
     def _state_without_majority(self) -> str:
-        if self.world.verified_majority() is None:
+        if self.world.situation.verified_majority is None:
             return FAULTED
         return EXCUSED if self.world.conditions.under_way else UNOBSERVED
 
@@ -251,7 +244,7 @@ class Account:
         if state in (None, LED, FAULTED):
             self._end_stretch(now)
         else:
-            hosts = world.majority or world.verified_majority() or frozenset()
+            hosts = world.majority or world.situation.verified_majority or frozenset()
             if self._pending:
                 self._end_pending(now)
             if self._stretch is None:
@@ -259,8 +252,8 @@ class Account:
             stretch = self._stretch
             if hosts is not stretch.hosts:
                 stretch.hosts |= hosts
-            if world.crashed:
-                stretch.crashed = sorted({*stretch.crashed, *world.effects.hosts_down(world.crashed)})
+            if world.situation.crashed:
+                stretch.crashed = sorted({*stretch.crashed, *world.effects.hosts_down(world.situation.crashed)})
             stretch.in_doubt = stretch.in_doubt or state == UNOBSERVED
             self._pending = state == EXCUSED and world.majority is None
         self.state, self._state_since = state, now
@@ -295,8 +288,8 @@ class Account:
             for host in effects.hosts_down(unannounced):
                 self._boot_since[host] = now if self._began is None else self._began
                 self._stop_boot_clock(host, now)
-        self._unheard &= ~(world.known | world.booting)
-        booting = world.booting & world.servers
+        self._unheard &= ~(world.known | world.situation.booting)
+        booting = world.situation.booting & world.servers
         if booting and conditions.verified:
             booting &= ~effects.unfit(conditions.verified)
         for host in effects.hosts_down(booting ^ self._booting):
@@ -306,7 +299,7 @@ class Account:
                 self._stop_boot_clock(host, now)
         self._booting = booting
         for host in list(self._boot_ns):
-            if not world.booting & effects.down[host]:
+            if not world.situation.booting & effects.down[host]:
                 del self._boot_ns[host]
 
     def _stop_boot_clock(self, host: str, now: int) -> None:

@@ -72,10 +72,7 @@ class Availability(Servers):
         """The hosts that take part in the group."""
         self.known = 0
         """The hosts whose servers run in a known state."""
-        self.booting = 0
-        """The hosts whose servers run, and have not reported a state since they started."""
-        self.crashed = 0
-        """The hosts whose servers stopped with no fault, and have not reported a state since."""
+        self.situation = self.electorate.situation(self.conditions, 0, 0, self.effects.downs)
         self.joined: Op | None = None
         """The last `state` of a server that had no known state before it."""
         self.error_ns = 0
@@ -88,7 +85,7 @@ class Availability(Servers):
         """The first op after this time, in ns, leaves a copy of the world before it in `before`."""
         self.before: tuple[Servers, list[dict[str, Any]]] | None = None
         """The servers and the faults in force when the picture was due."""
-        self._fit = self._once_fit = self._members = self._joins = 0
+        self._once_fit = self._joins = 0
         self._unheard = self.effects.downs
         self._reports_followers = "convergence" not in run.unjudged
         self._heard: dict[Process, _HeardUntil] = {host: _HeardUntil() for host in hosts}
@@ -199,16 +196,11 @@ class Availability(Servers):
 
     def _look(self) -> None:
         self.revision += 1
-        conditions, effects = self.conditions, self.effects
-        self._fit = fit = self.known & ~conditions.unfit
-        self._once_fit |= fit & ~conditions.starvation.now
-        self.booting = effects.downs & ~(self.known | conditions.stopped | self._unheard)
-        if conditions.crashed or self.crashed:
-            self.crashed = (
-                (self.crashed | conditions.crashed) & self.electorate.voters & ~(self.known | conditions.sure)
-            )
-        gone = conditions.gone | self.booting
-        self.majority, self._members = self.electorate.majority(conditions.possible, conditions.sure, gone, fit)
+        self.situation = situation = self.electorate.situation(
+            self.conditions, self.known, self.situation.crashed, self._unheard
+        )
+        self._once_fit |= situation.fit & ~self.conditions.starvation.now
+        self.majority = situation.majority
 
     # ---- what is ----
 
@@ -242,7 +234,7 @@ class Availability(Servers):
 
     def fit(self, host: str) -> bool:
         """Whether it surely runs in a known state, and suffers nothing that keeps it from work."""
-        return self._fit & self.effects.down[host] != 0
+        return self.situation.fit & self.effects.down[host] != 0
 
     def settled(self, op: Op, hosts: Iterable[str]) -> int:
         """The run time, in ns, by which all this has surely happened: `op`, what the nemesis did, what these hosts
@@ -271,21 +263,12 @@ class Availability(Servers):
 
     def may_have_quorum(self, host: str) -> bool:
         """Whether the voters that may still be talking with `host`, itself included, hold a quorum."""
-        booting = self.booting if self._reports_followers else 0  # else a follower may never report a state
+        booting = self.situation.booting if self._reports_followers else 0  # else a follower may never report a state
         return self.electorate.may_have_quorum(self.conditions.sure, self.conditions.gone | booting, host)
-
-    def verified_majority(self) -> frozenset[str] | None:
-        """The majority that there would be if only verified faults had happened: no others, and no crashes."""
-        effects, verified = self.effects, self.conditions.verified
-        if verified == self.conditions.possible and not (self.crashed or self._unheard):
-            return self.majority
-        up = self.known | self.crashed
-        gone = effects.downs & ~up | effects.paused(verified)
-        return self.electorate.majority(verified, verified, gone, up & ~effects.unfit(verified))[0]
 
     def converged(self) -> bool:
         """Whether there is a healthy majority, one of its members leads, and all others follow it."""
-        members = self._members
+        members = self.situation.members
         for leader, followers in self.followers.items():
             if members & self.effects.down[leader] and not members & ~followers:
                 return True
@@ -302,16 +285,6 @@ class Availability(Servers):
             if not gone & self.effects.down[leader] and self.electorate.may_have_quorum(sure, silent, leader):
                 return True
         return False
-
-    def connected_quorum(self) -> bool:
-        """Whether fit voters that hear each other, directly or through others of them, hold a quorum, while no fault is
-        in doubt and the state of each server that may run is known."""
-        conditions = self.conditions
-        return (
-            conditions.possible == conditions.sure
-            and conditions.stopped | self.known == self.effects.downs
-            and self.electorate.connected_quorum(conditions, self._fit)
-        )
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         ensemble = self.run.ensemble

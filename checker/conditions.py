@@ -129,6 +129,8 @@ class Conditions:
         """The hosts whose servers may be kept from work."""
         self.gone = 0
         """The hosts whose servers are surely paused, or do not run."""
+        self.key = 0
+        """Everything that a `Situation` depends on, in one number."""
         self.crashed = 0
         """The hosts whose servers do not run, although no fault may have stopped them."""
         self.stateless = 0
@@ -250,6 +252,9 @@ class Conditions:
         self.unfit = effects.unfit(possible)
         self.gone = effects.paused(sure) | self.stopped
         self.crashed = self.stopped & ~(possible | possible >> effects.first["disk"])
+        width = possible.bit_length()  # the other two sets of effects are parts of this one
+        effects_key = ((possible << width | sure) << width | self.verified) << 32 | width
+        self.key = effects_key << len(effects.hosts) | self.stopped
 
     def stopped_by(self, hosts: int) -> int:
         """The time, in ns, by which those of these servers had surely stopped that are down by their own word alone."""

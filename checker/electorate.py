@@ -15,6 +15,38 @@ REMEMBERED_MAX = 1000
 """Maximum number of entries in each memo table."""
 
 
+class Situation:
+    """What the conditions mean for one group, given whose states are known.  Sets of hosts are `int`s."""
+
+    def __init__(self, electorate: Electorate, conditions: Conditions, known: int, crashed: int, unheard: int) -> None:
+        effects, possible, sure, verified = (
+            electorate.effects,
+            conditions.possible,
+            conditions.sure,
+            conditions.verified,
+        )
+        self.fit = fit = known & ~conditions.unfit
+        self.booting = effects.downs & ~(known | conditions.stopped | unheard)
+        """The servers that run, and have not reported a state since they started."""
+        self.crashed = (crashed | conditions.crashed) & electorate.voters & ~(known | sure)
+        """The voters that stopped with no fault, and have not reported a state since."""
+        self.gone = conditions.gone | self.booting
+        self.members = electorate.majority(possible, sure, self.gone, fit)
+        self.majority = electorate.quorum(self.members)
+        """The majority that has to have a leader: `members` by name."""
+        self.verified_majority = self.majority
+        """The one that there would be if only verified faults had happened: no others, and no crashes."""
+        if verified != possible or self.crashed or unheard:
+            up = known | self.crashed
+            gone = effects.downs & ~up | effects.paused(verified)
+            members = electorate.majority(verified, verified, gone, up & ~effects.unfit(verified))
+            self.verified_majority = electorate.quorum(members)
+        certain = possible == sure and conditions.stopped | known == effects.downs
+        self.partly_connected = not self.members and certain and electorate.connected_quorum(possible, fit)
+        """No majority has to have a leader, nothing is in doubt, and yet fit voters that reach each other, directly or
+        through others of them, hold a quorum."""
+
+
 class Electorate:
     """The voters of a run, or of one of its groups."""
 
@@ -24,35 +56,44 @@ class Electorate:
         self.quorums = run.quorums()
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
-        self._majorities: dict[tuple[int, int, int, int], tuple[frozenset[str] | None, int]] = {}
+        self._majorities: dict[tuple[int, int, int, int], int] = {}
+        self._situations: dict[tuple[int, int, int, int], Situation] = {}
 
-    def majority(self, possible: int, sure: int, gone: int, fit: int) -> tuple[frozenset[str] | None, int]:
-        """The majority that has to have a leader under these effects, by names and as a set of bits; or None and 0.
+    def situation(self, conditions: Conditions, known: int, crashed: int, unheard: int) -> Situation:
+        """`known`, `crashed` and `unheard`: the servers in a known state, that had crashed, and that never reported."""
+        key = (conditions.key, known, crashed, unheard)
+        situation = self._situations.get(key)
+        if situation is None:
+            if len(self._situations) > REMEMBERED_MAX:
+                self._situations.clear()
+            situation = self._situations[key] = Situation(self, conditions, known, crashed, unheard)
+        return situation
+
+    def majority(self, possible: int, sure: int, gone: int, fit: int) -> int:
+        """The majority that has to have a leader under these effects; 0 if there is none.
 
         They are a quorum of voters, all fit, every pair hears each other both ways, and every other voter is gone, or
         cut from all of them in both directions.  There is at most one such set, since two quorums meet.
         """
         links = self.effects.links
-        situation = (possible & links, sure & links, gone, fit)
-        majority = self._majorities.get(situation)
-        if majority is None:
+        if self.quorum(self.voters & fit) is None:
+            return 0
+        if not possible & links:
+            return 0 if self.voters & ~(gone | fit) else self.voters & fit
+        key = (possible & links, sure & links, gone, fit)
+        if key not in self._majorities:
             if len(self._majorities) > REMEMBERED_MAX:
                 self._majorities.clear()
-            hosts = self._find_majority(possible, sure, gone, fit)
-            majority = self._majorities[situation] = hosts, sum(self.effects.down[host] for host in hosts or ())
-        return majority
+            self._majorities[key] = self._find_majority(possible, sure, gone, fit)
+        return self._majorities[key]
 
-    def _find_majority(self, possible: int, sure: int, gone: int, fit: int) -> frozenset[str] | None:
-        if self._quorum(self.voters & fit) is None:
-            return None
-        if not possible & self.effects.links:
-            return None if self.voters & ~(gone | fit) else self._quorum(self.voters & fit)
+    def _find_majority(self, possible: int, sure: int, gone: int, fit: int) -> int:
         _, cut = self.effects.apart(sure)
         for group in _groups(self.voters & ~gone, cut):
-            if not group & ~fit and (hosts := self._quorum(group)) is not None:
+            if not group & ~fit and (hosts := self.quorum(group)) is not None:
                 apart, _ = self.effects.apart(possible, degraded=True)
-                return None if any(apart[self.effects.place[host]] & group for host in hosts) else hosts
-        return None
+                return 0 if any(apart[self.effects.place[host]] & group for host in hosts) else group
+        return 0
 
     def may_have_quorum(self, sure: int, silent: int, host: str) -> bool:
         """Whether `host` holds a quorum with the voters that are neither `silent` nor cut from it by these effects."""
@@ -60,16 +101,16 @@ class Electorate:
         if sure & effects.links:
             apart, _ = effects.apart(sure)
             silent |= apart[effects.place[host]]
-        return self._quorum(self.voters & (~silent | effects.down[host])) is not None
+        return self.quorum(self.voters & (~silent | effects.down[host])) is not None
 
-    def connected_quorum(self, conditions: Conditions, fit: int) -> bool:
+    def connected_quorum(self, possible: int, fit: int) -> bool:
         """Whether fit voters that surely hear each other, directly or through others of them, hold a quorum."""
-        if self._quorum(self.voters & fit) is None:
+        if self.quorum(self.voters & fit) is None:
             return False
-        apart, _ = self.effects.apart(conditions.possible, degraded=True)
-        return any(self._quorum(group) is not None for group in _groups(self.voters & fit, apart))
+        apart, _ = self.effects.apart(possible, degraded=True)
+        return any(self.quorum(group) is not None for group in _groups(self.voters & fit, apart))
 
-    def _quorum(self, hosts: int) -> frozenset[str] | None:
+    def quorum(self, hosts: int) -> frozenset[str] | None:
         """These hosts by name, or None if they hold no quorum."""
         if hosts not in self._quorums:
             if len(self._quorums) > REMEMBERED_MAX:

@@ -194,7 +194,7 @@ class Convergence:
         if world.now > world.look_after:
             world.look_after = world.now + SETTLED_NS
             self._judge_until(world.now - SETTLED_NS)
-        if self.window is not None:
+        if self.window is not None and (self._leaders_revision != world.leaders_revision or self._converged):
             self._watch(self.window, op)
 
     def _watch(self, window: Window, op: Op) -> None:

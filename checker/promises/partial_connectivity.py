@@ -31,8 +31,6 @@ class PartialConnectivity:
         self.world = world
         self.since: int | None = None
         self.empty_since: int | None = None
-        self._partial = False
-        self._revision = -1
         self._has_leader = False
         self._leaders_revision = -1
         self.windows = 0
@@ -41,10 +39,7 @@ class PartialConnectivity:
         self.longest_empty_ns = 0
 
     def feed(self, op: Op) -> None:
-        if self._revision != self.world.revision:
-            self._revision = self.world.revision
-            self._partial = self.world.majority is None and self.world.connected_quorum()
-        if not self._partial:
+        if not self.world.situation.partly_connected:
             if self.since is not None:
                 self._close(op.time)
             return
