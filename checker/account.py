@@ -187,18 +187,28 @@ class Account:
             self.converged = world.converged()
             has_leader = self.converged or world.has_leader()
         now = world.now if world.now > world.created else world.created
-        if changed:
+        situation = world.situation
+        if changed and (
+            situation.verified_majority is not self._members
+            or situation.booting
+            or self._booting
+            or self._boot_ns
+            or self._unheard
+            or world.conditions.phase == "end"
+        ):
             self._note_conditions(op, now)
         if not self._open:
             return
         if has_leader is not (self.leaderless_since is None):
             self._count_leaderless(now, has_leader)
-        if world.majority is None:
-            state = LED if has_leader else self._state_without_majority()
+        if self.converged or (has_leader and not situation.members):
+            state = LED
+        elif situation.members:
+            state = EXCUSED if situation.members & world.conditions.starvation.now else WAITING
+        elif situation.verified_majority is None:
+            state = FAULTED
         else:
-            state = (
-                LED if self.converged else EXCUSED if world.conditions.starvation.now and self._starved() else WAITING
-            )
+            state = EXCUSED if world.conditions.under_way else UNOBSERVED
         if state != self.state or (changed and state != LED and state != FAULTED):  # noqa: PLR1714 - faster
             self._enter(state, now)
 
@@ -227,15 +237,6 @@ class Account:
         if members != self._members and (op.type == "ok" or type(op.value) is Stopped or world.joined is op):
             self._members = members
             self._end_stretch(now)
-
-    def _starved(self) -> bool:
-        starved = self.world.effects.hosts_down(self.world.conditions.starvation.now)
-        return not frozenset(starved).isdisjoint(self.world.majority or ())
-
-    def _state_without_majority(self) -> str:
-        if self.world.situation.verified_majority is None:
-            return FAULTED
-        return EXCUSED if self.world.conditions.under_way else UNOBSERVED
 
     def _enter(self, state: str | None, now: int) -> None:
         world = self.world

@@ -261,10 +261,15 @@ class Availability(Servers):
         gives_back = op is self.joined or op.f in ("started", "healed")
         return gives_back and (op.process in hosts or op.process in self.voters)
 
-    def may_have_quorum(self, host: str) -> bool:
-        """Whether the voters that may still be talking with `host`, itself included, hold a quorum."""
-        booting = self.situation.booting if self._reports_followers else 0  # else a follower may never report a state
-        return self.electorate.may_have_quorum(self.conditions.sure, self.conditions.gone | booting, host)
+    def may_have_quorum(self, host: str, others: int = -1) -> bool:
+        """Whether `host` holds a quorum with those of the other voters that may still be talking with it."""
+        situation, conditions = self.situation, self.conditions
+        silent = situation.gone if self._reports_followers else conditions.gone  # else a follower may boot for ever
+        key = (host, silent | ~others)
+        quorate = situation.quorate.get(key)
+        if quorate is None:
+            quorate = situation.quorate[key] = self.electorate.may_have_quorum(conditions.sure, key[1], host)
+        return quorate
 
     def converged(self) -> bool:
         """Whether there is a healthy majority, one of its members leads, and all others follow it."""
@@ -279,10 +284,9 @@ class Availability(Servers):
 
         Where `convergence` is not judged, the system may not report followers.  There every voter that runs counts.
         """
-        gone, sure = self.conditions.gone, self.conditions.sure
         for leader, followers in self.followers.items():
-            silent = gone | ~followers if self._reports_followers else gone
-            if not gone & self.effects.down[leader] and self.electorate.may_have_quorum(sure, silent, leader):
+            runs = not self.conditions.gone & self.effects.down[leader]
+            if runs and self.may_have_quorum(leader, followers if self._reports_followers else -1):
                 return True
         return False
 

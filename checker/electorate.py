@@ -45,6 +45,8 @@ class Situation:
         self.partly_connected = not self.members and certain and electorate.connected_quorum(possible, fit)
         """No majority has to have a leader, nothing is in doubt, and yet fit voters that reach each other, directly or
         through others of them, hold a quorum."""
+        self.quorate: dict[tuple[str, int], bool] = {}
+        """The memo table of `Availability.may_have_quorum`, by leader and silent voters."""
 
 
 class Electorate:

@@ -93,22 +93,23 @@ class SteppingDown:
         self._in_doubt: dict[str, Stretch] = {}
         """Leaders without a quorum that a fault may keep from work, although none is verified to."""
         self._long_in_doubt: list[Stretch] = []
-        self._leading: list[str] = []
-        self._revision = -1
 
     def feed(self, op: Op) -> None:
         world = self.world
         if self.too_long:
             self._look_back(op)
-        leading, idle = world.leading, not (self.lost or self._in_doubt)
-        if idle and (not leading or (leading is self._leading and world.revision == self._revision)):
+        if self.lost or self._in_doubt:
+            self._look(op)
             return
-        self._leading, self._revision = leading, world.revision
-        if idle and world.majority is not None and world.majority.issuperset(leading):
-            return
-        alone = [host for host in leading if not world.may_have_quorum(host)]
-        if idle and not alone:
-            return
+        for host in world.leading:
+            if (world.majority is None or host not in world.majority) and not world.may_have_quorum(host):
+                self._look(op)
+                return
+
+    def _look(self, op: Op) -> None:
+        """Begins and ends the losses."""
+        world = self.world
+        alone = [host for host in world.leading if not world.may_have_quorum(host)]
         lost = [host for host in alone if world.fit(host)]
         for host in list(self.lost):
             if host not in lost or world.overtakes_a_stop(op, self.lost[host].since):

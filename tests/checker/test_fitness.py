@@ -341,7 +341,7 @@ def test_what_a_follower_does_not_say_differs_from_nothing(reported: dict[str, A
     told("n3", "info", "state", {"role": "LEADING", "phase": "broadcast", "epoch": 2, "established": True})
     told("n2", "info", "state", FOLLOWER)
     told("n1", "info", "state", reported)
-    assert told.world.leader_of(["n1", "n2", "n3"]) == ("n3" if follows else None)
+    assert told.world.converged() is follows
 
 
 def test_a_start_that_failed_undoes_nothing_of_an_earlier_one_whose_outcome_is_unknown() -> None:
