@@ -11,7 +11,7 @@ A history is never valid in which too little happened to mean anything.  It is u
 *   events of a host are missing (its counts in `end` differ, or there are none), lines are missing, or ops came too
     late to be ordered.
 
-Promises add reasons of their own (`Result.reasons`): no create was acknowledged, a voter was not read at the end, an
+Promises add reasons of their own (`Result.unknown`): no create was acknowledged, a voter was not read at the end, an
 act of the end shows no converged majority.
 
 What is missing must not accuse.

@@ -24,6 +24,7 @@ from checker.promises.convergence import Convergence
 from checker.promises.stepping_down import SteppingDown
 from checker.reported_errors import ReportedError
 from checker.routing import Routing
+from checker.summary import Longest
 from checker.vocabulary import ValueProblem
 
 
@@ -67,9 +68,9 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return next((dict(result.stats["account_s"]) for result in self.results if "account_s" in result.stats), {})
 
     @property
-    def longest(self) -> summary.Longest:
+    def longest(self) -> Longest:
         """The longest real time without a leader, and the longest judged wait."""
-        return next((summary.Longest.of(r) for r in self.results if r.name == "convergence"), summary.Longest())
+        return next((Longest.of(r) for r in self.results if r.name == "convergence"), Longest())
 
     @property
     def violations(self) -> list[Violation]:

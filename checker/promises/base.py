@@ -35,7 +35,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     until: int | None = None
     """Of liveness, until when what was due is known not to have happened, in nanoseconds of the run."""
     code: str = ""
-    """A key of `checker.names.CODES`; empty in the results of versions before 0.3."""
+    """A key of `checker.names.CODES`; empty in older results."""
     severity: Severity | None = None
     group: str | None = None
     """None in a run without groups, and for a promise of the whole run."""

@@ -8,6 +8,7 @@ from typing import Any
 from checker.counted import counted
 from checker.names import rank
 from checker.summary import LABELS, label
+from checker.vocabulary import BOUND_MAX_S
 from harness.report.columns import mapping, stat, texts, visible, whole
 from harness.report.faults import FaultRow
 from harness.report.lanes import Reign
@@ -122,6 +123,7 @@ def violations_of(results: list[dict[str, Any]], proofs: set[int], faults: dict[
                     "time": whole(violation.get("time")),
                     "since": span[0] if None not in span else None,
                     "until": span[1] if None not in span else None,
+                    "bound_ns": _bound_ns(violation),
                     "undelivered": None,
                     "servers": [visible(str(s)) for s in violation.get("servers") or []],
                     "faults": [_named(fault, faults) for fault in named],
@@ -132,6 +134,14 @@ def violations_of(results: list[dict[str, Any]], proofs: set[int], faults: dict[
     for number, row in enumerate(rows, 1):
         row["number"] = number
     return rows
+
+
+def _bound_ns(violation: dict[str, Any]) -> int:
+    """Of a violation of liveness.  Older results do not state it, and had no excuses that put off its `time`."""
+    bound_s = mapping(violation.get("numbers")).get("bound_s")
+    if isinstance(bound_s, int | float) and 0 <= bound_s <= BOUND_MAX_S:
+        return round(bound_s * 1e9)
+    return (whole(violation.get("time")) or 0) - (whole(violation.get("since")) or 0)
 
 
 def broken(violations: list[dict[str, Any]], promises: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -210,7 +220,7 @@ def led_to(violation: Mapping[str, Any], reigns: Sequence[Reign], faults: Iterab
     events.clear()
     _, begins = SPANS.get(violation["promise"], ("", "the bound begins to run"))
     tell(since, begins.format(who=", ".join(violation["servers"])), mark=True)
-    tell(violation["time"], f"the bound of {(violation['time'] - since) / 1e9:.3g} s runs out", mark=True)
+    tell(violation["time"], f"the bound of {violation['bound_ns'] / 1e9:.3g} s runs out", mark=True)
     if len(within) > LED_MAX:
         tell(within[LED_MAX]["at"], f"{counted(len(within) - LED_MAX, 'more event')} from here on", mark=True)
     tell(end, f"after {(end - since) / 1e9:.3g} s, {_ending(violation, reigns)}", mark=True)

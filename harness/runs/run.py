@@ -490,7 +490,7 @@ def hindrances(hosts: Cluster, system: System) -> dict[str, str]:
     """By host, why its server cannot be blamed that no first leader came: something of its host kept it from electing.
 
     The servers are stopped.  Time on its processors, which an election needs too, is none of these: that a host was
-    starved is in the history already (`checker.starvation`).
+    starved is in the history already (`checker.excuses`).
     """
     found = reach.again(hosts.remotes, hosts.addresses, system.profile().ports, hosts.privilege)
     why: dict[str, list[str]] = {}

@@ -102,7 +102,7 @@ const instantsOf = (v) => {
   if (v.a === null) return [{ v, t: v.t, words: `✕ ${v.n} ${v.promise}` }];
   return [
     { v, t: v.a, words: `✕ ${v.n} ${v.lasts || v.promise} from here on` },
-    { v, t: v.t, words: `✕ ${v.n} ${v.promise}: the bound of ${lasting(v.t - v.a)} is over` },
+    { v, t: v.t, words: `✕ ${v.n} ${v.promise}: the bound is over` },
     { v, t: v.b, words: `✕ ${v.n} until here, ${lasting(v.b - v.a)}` },
   ];
 };
