@@ -81,7 +81,7 @@ def file_of(run: RandomRun) -> list[Value]:
     ops = []
     received = dict(run.sent)
     for _, _, op in sorted(run.told, key=lambda told: told[:2]):
-        if op["process"] in run.sent and run.goes_wrong("lost-event"):
+        if op["process"] in run.sent and op["f"] != "status" and run.goes_wrong("lost-event"):
             received[op["process"]] -= 1
         else:
             ops.append(op)
