@@ -289,7 +289,7 @@ class Account:
             for host in effects.hosts_down(unannounced):
                 self._boot_since[host] = now if self._began is None else self._began
                 self._stop_boot_clock(host, now)
-        self._unheard &= ~(world.known | world.situation.booting)
+        self._unheard &= ~(world.known | world.situation.booting | world.situation.back)
         booting = world.situation.booting & world.servers
         if booting and conditions.verified:
             booting &= ~effects.unfit(conditions.verified)

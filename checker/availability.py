@@ -42,6 +42,8 @@ class _HeardUntil:
         """The greatest latest time of its reports."""
         self.not_before = -FOR_EVER
         """The greatest earliest time of its states."""
+        self.last_state = -FOR_EVER
+        """The latest time of its last state, unless a start or a stop has followed that."""
 
 
 class Availability(Servers):
@@ -72,7 +74,7 @@ class Availability(Servers):
         """The hosts that take part in the group."""
         self.known = 0
         """The hosts whose servers run in a known state."""
-        self.situation = self.electorate.situation(self.conditions, 0, 0, self.effects.downs)
+        self.situation = self.electorate.situation(self.conditions, 0, 0, self.effects.downs, 0)
         self.joined: Op | None = None
         """The last `state` of a server that had no known state before it."""
         self.error_ns = 0
@@ -122,6 +124,8 @@ class Availability(Servers):
                 heard.settled = time + error
             if error > self.error_ns:  # noqa: PLR1730
                 self.error_ns = error
+            if op.f in ("started", "stopped"):
+                heard.last_state = -FOR_EVER
         if changed:
             self._unheard &= self.conditions.unheard
             if lost := self.known & self.conditions.stateless:
@@ -142,6 +146,7 @@ class Availability(Servers):
         if time > self.now:  # noqa: PLR1730 - twice as fast as max
             self.now = time
         heard = self._heard[host]
+        heard.last_state = time + error
         if time + error > heard.settled:  # noqa: PLR1730
             heard.settled = time + error
         if time - error > heard.not_before:  # noqa: PLR1730
@@ -152,7 +157,8 @@ class Availability(Servers):
             self.joined = op
             self._joins += 1
             if self.running[host] is False:
-                return news
+                self._look()
+                return True
             self.running[host] = news = True
             self.known |= self.effects.down[host]
             self._unheard &= ~self.known
@@ -196,11 +202,20 @@ class Availability(Servers):
 
     def _look(self) -> None:
         self.revision += 1
+        silent = self.servers & ~(self.known | self.conditions.sure)
         self.situation = situation = self.electorate.situation(
-            self.conditions, self.known, self.situation.crashed, self._unheard
+            self.conditions, self.known, self.situation.crashed, self._unheard, silent and self._may_be_back(silent)
         )
         self._once_fit |= situation.fit & ~self.conditions.starvation.now
         self.majority = situation.majority
+
+    def _may_be_back(self, hosts: int) -> int:
+        """A clock error can sort the reports of a restarted server ahead of its kill, which then erases its state."""
+        back = 0
+        for host in self.effects.hosts_down(hosts):
+            if self._heard[host].last_state >= self.conditions.released_at.get(host, FOR_EVER):
+                back |= self.effects.down[host]
+        return back
 
     # ---- what is ----
 
@@ -264,7 +279,9 @@ class Availability(Servers):
     def may_have_quorum(self, host: str, others: int = -1) -> bool:
         """Whether `host` holds a quorum with those of the other voters that may still be talking with it."""
         situation, conditions = self.situation, self.conditions
-        silent = situation.gone if self._reports_followers else conditions.gone  # else a follower may boot for ever
+        silent = situation.gone
+        if not self._reports_followers:  # a follower may then boot for ever
+            silent &= conditions.gone
         key = (host, silent | ~others)
         quorate = situation.quorate.get(key)
         if quorate is None:

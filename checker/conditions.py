@@ -139,6 +139,8 @@ class Conditions:
         """The latest time, in ns, of the last `stopped` of each host."""
         self.paused_at: dict[str, int] = {}
         """The time, in ns, at which a pause of each server last became possible."""
+        self.released_at: dict[str, int] = {}
+        """The earliest time, in ns, of the last op after which a `down` of each server was no longer sure."""
         self.last_stop = -FOR_EVER
         """No `stopped` so far can have happened after this time, in ns."""
         self.last_step = -FOR_EVER
@@ -184,7 +186,7 @@ class Conditions:
         if self._heals and op.type == "invoke":
             self._heal_again(op, name, fault)
         self._faults_now = None
-        self._add_up()
+        self._add_up(op)
         if possible == self.possible and sure == self.sure and verified == self.verified:
             return False
         if op.type == "ok" and value.step == "stop" and (back := possible & ~self.possible & self.effects.downs):
@@ -225,7 +227,7 @@ class Conditions:
             self.starvation.begin(host, op)
         elif type(value) is Recovered:
             self.starvation.end(host, op)
-        self._add_up()
+        self._add_up(op)
         self._conclude()
 
     def _run(self, hosts: int, runs: bool) -> None:
@@ -234,13 +236,15 @@ class Conditions:
         for host in self.effects.hosts_down(hosts):
             self.running[host] = runs
 
-    def _add_up(self) -> None:
+    def _add_up(self, op: Op) -> None:
         possible = sure = verified = 0
         for fault in self._faults.values():
             possible |= fault.possible
             sure |= fault.sure
             if fault.shown:
                 verified |= fault.sure
+        if released := self.sure & ~sure & self.effects.downs:
+            self.released_at.update(dict.fromkeys(self.effects.hosts_down(released), op.earliest))
         self.possible, self.sure, self.verified = possible, sure, verified
 
     def _conclude(self) -> None:

@@ -18,7 +18,9 @@ REMEMBERED_MAX = 1000
 class Situation:
     """What the conditions mean for one group, given whose states are known.  Sets of hosts are `int`s."""
 
-    def __init__(self, electorate: Electorate, conditions: Conditions, known: int, crashed: int, unheard: int) -> None:
+    def __init__(
+        self, electorate: Electorate, conditions: Conditions, known: int, crashed: int, unheard: int, back: int
+    ) -> None:
         effects, possible, sure, verified = (
             electorate.effects,
             conditions.possible,
@@ -26,18 +28,20 @@ class Situation:
             conditions.verified,
         )
         self.fit = fit = known & ~conditions.unfit
-        self.booting = effects.downs & ~(known | conditions.stopped | unheard)
+        self.back = back
+        """The servers that have no known state, but whose last state may be from after their restart."""
+        self.booting = effects.downs & ~(known | conditions.stopped | unheard | back)
         """The servers that run, and have not reported a state since they started."""
         self.crashed = (crashed | conditions.crashed) & electorate.voters & ~(known | sure)
         """The voters that stopped with no fault, and have not reported a state since."""
-        self.gone = conditions.gone | self.booting
+        self.gone = conditions.gone & ~back | effects.paused(sure) | self.booting
         self.members = electorate.majority(possible, sure, self.gone, fit)
         self.majority = electorate.quorum(self.members)
         """The majority that has to have a leader: `members` by name."""
         self.verified_majority = self.majority
         """The one that there would be if only verified faults had happened: no others, and no crashes."""
-        if verified != possible or self.crashed or unheard:
-            up = known | self.crashed
+        if verified != possible or self.crashed or unheard or back:
+            up = known | self.crashed | back
             gone = effects.downs & ~up | effects.paused(verified)
             members = electorate.majority(verified, verified, gone, up & ~effects.unfit(verified))
             self.verified_majority = electorate.quorum(members)
@@ -59,16 +63,16 @@ class Electorate:
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
         self._majorities: dict[tuple[int, int, int, int], int] = {}
-        self._situations: dict[tuple[int, int, int, int], Situation] = {}
+        self._situations: dict[tuple[int, int, int, int, int], Situation] = {}
 
-    def situation(self, conditions: Conditions, known: int, crashed: int, unheard: int) -> Situation:
-        """`known`, `crashed` and `unheard`: the servers in a known state, that had crashed, and that never reported."""
-        key = (conditions.key, known, crashed, unheard)
+    def situation(self, conditions: Conditions, known: int, crashed: int, unheard: int, back: int) -> Situation:
+        """Takes the servers that are in a known state, that had crashed, that never reported, and that may be back."""
+        key = (conditions.key, known, crashed, unheard, back)
         situation = self._situations.get(key)
         if situation is None:
             if len(self._situations) > REMEMBERED_MAX:
                 self._situations.clear()
-            situation = self._situations[key] = Situation(self, conditions, known, crashed, unheard)
+            situation = self._situations[key] = Situation(self, conditions, known, crashed, unheard, back)
         return situation
 
     def majority(self, possible: int, sure: int, gone: int, fit: int) -> int:

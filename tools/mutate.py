@@ -84,7 +84,7 @@ SUBJECTS = {
          "tests/pinned/test_pinned.py::test_what_the_program_computes_is_what_was_pinned[odd_verdicts]",
          f"{REFEREE}::test_the_checkers_and_the_referee_agree_where_they_once_did_not",
          f"{REFEREE}::test_a_throne_that_empties_long_after_it_was_judged_full_is_missed"],
-        [*tests("checker", "against_naive"), *(f"{AGREES}[{part}]" for part in range(1, 6)),
+        [*(f"{AGREES}[{part}]" for part in range(1, 6)),
          f"{REFEREE}::test_stretches_that_are_judged_while_the_run_goes_on_are_judged_alike"],
     ),
 }  # fmt: skip

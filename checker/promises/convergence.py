@@ -402,7 +402,7 @@ class Convergence:
             if not overlaps(stretch, suspected)
         ]
         if self.more or len(stretches) > SPANS_MAX:
-            reasons.append(Reason("too-many", f"only the first {SPANS_MAX} long stretches were judged"))
+            reasons.insert(0, Reason("too-many", f"only the first {SPANS_MAX} long stretches were judged"))
         return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]
 
 

@@ -223,5 +223,5 @@ class SteppingDown:
         ]
         reasons += [stretch.doubt(world, self.bound_ns, what.format(*stretch.hosts)) for stretch in self._long_in_doubt]
         if self.more:
-            reasons.append(Reason("too-many", f"only the first {SPANS_MAX} late leaders were judged"))
+            reasons.insert(0, Reason("too-many", f"only the first {SPANS_MAX} late leaders were judged"))
         return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]

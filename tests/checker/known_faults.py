@@ -46,7 +46,7 @@ MISJUDGED = {
     "B3": Misjudged("unlucky-order", "convergence", UNKNOWN),
     "B4": Misjudged("ended-early", "stepping-down", UNKNOWN),
     "B5": Misjudged("cut-evidence", "evidence", UNKNOWN),
-    "B6": Misjudged("unlisted", "stepping-down", VALID),
+    "B6": Misjudged("unlisted", "stepping-down", UNKNOWN),
     "B7": Misjudged("elected", "leader-history", VALID),
     "B10": Misjudged("out-of-order", "epochs", UNKNOWN),
 }

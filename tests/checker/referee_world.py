@@ -230,16 +230,18 @@ class Situation:
     runs: dict[str, bool | None]
     known: frozenset[str]
     """The servers whose state is known."""
+    back: frozenset[str] = frozenset()
+    """The servers that may be back."""
 
     @cached_property
     def fit(self) -> frozenset[str]:
         return frozenset(host for host in self.known if self.runs[host] and not unfits(self.possible, host))
 
     def boots(self, host: str) -> bool:
-        return self.runs[host] is True and host not in self.known
+        return self.runs[host] is True and host not in self.known | self.back
 
     def is_stopped(self, host: str) -> bool:
-        return self.runs[host] is False or ("paused", host) in self.sure
+        return (self.runs[host] is False and host not in self.back) or ("paused", host) in self.sure
 
     def is_gone(self, host: str) -> bool:
         return self.is_stopped(host) or self.boots(host)
@@ -320,6 +322,10 @@ class World:
     runs: dict[str, bool | None]
     states: dict[str, Value | None]
     crashed: frozenset[str]
+    reported: dict[str, Value]
+    """The last `state`, `started` or `stopped` of each server."""
+    released: dict[str, Value]
+    """The last op that ended a sure `down` of each server."""
     situation: Situation
     verified: Situation
     """The situation if only verified faults had happened."""
@@ -437,8 +443,9 @@ def after(op: Value, fault: Fault) -> Fault:
     for host in fault.healed_by if fault.under_way else ():
         verified = without(host, verified)
     possible, sure = {"info": (p | e, s & e), "ok": (e, verified), "fail": (p, s)}[op["type"]]
-    started = (op["type"], op["value"]["step"]) == ("ok", "start")
-    return Fault(possible, sure, verified=bool(op["value"].get("evidence")) if started else fault.verified)
+    step = op["value"]["step"] if op["type"] == "ok" else None
+    shown = {"start": bool(op["value"].get("evidence")), "stop": False}
+    return Fault(possible, sure, verified=shown.get(step or "", fault.verified))
 
 
 def healed_again(op: Value, fault: Fault, heals: list[Value]) -> Fault:
@@ -459,13 +466,8 @@ Situations = dict[Any, Situation]
 """By all that they are made of: many worlds of a history have the same."""
 
 
-def situation_of(
-    situations: Situations, last: Situation, possible: Effects, sure: Effects, runs: Runs, known: frozenset[str]
-) -> Situation:
-    made_of = (possible, sure, tuple(runs.values()), known)
-    if made_of not in situations:
-        situations[made_of] = Situation(last.ensemble, possible, sure, runs, known)
-    return situations[made_of]
+def remembered(situations: Situations, new: Situation) -> Situation:
+    return situations.setdefault((new.possible, new.sure, tuple(new.runs.values()), new.known, new.back), new)
 
 
 def crashed_after(last: World, faults: Faults, runs: Runs, known: frozenset[str]) -> frozenset[str]:
@@ -505,16 +507,24 @@ def next_world(last: World, op: Value, heals: list[Value], situations: Situation
                 runs[of[0]] = True
     known = frozenset(server for server, state in states.items() if state is not None)
     crashed = crashed_after(last, faults, runs, known)
-    situation = situation_of(situations, last.situation, faults.possible, faults.sure, runs, known)
-    up: Runs = {server: server in known or server in crashed for server in runs}
-    verified = situation_of(situations, last.situation, faults.verified, faults.verified, up, known | crashed)
-    return World(phase, faults, runs, states, crashed, situation, verified)
+    reported = {**last.reported, host: op} if f in REPORTS else last.reported
+    released = last.released | {effect[1]: op for effect in last.faults.sure - faults.sure if effect[0] == "down"}
+    back = frozenset(
+        server
+        for server in released.keys() & reported.keys() - known
+        if ("down", server) not in faults.sure
+        if reported[server]["f"] == "state" and latest(reported[server]) >= earliest(released[server])
+    )
+    ensemble, up = last.situation.ensemble, known | crashed | back
+    situation = remembered(situations, Situation(ensemble, faults.possible, faults.sure, runs, known, back))
+    verified = Situation(ensemble, faults.verified, faults.verified, {server: server in up for server in runs}, up)
+    return World(phase, faults, runs, states, crashed, reported, released, situation, remembered(situations, verified))
 
 
 def worlds(sorted_ops: list[Value], ensemble: Ensemble) -> list[World]:
     """The world after each op."""
     nobody = Situation(ensemble, NOTHING, NOTHING, dict.fromkeys(ensemble.sids), frozenset())
-    world = World(None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), nobody, nobody)
+    world = World(None, Faults({}), nobody.runs, dict.fromkeys(ensemble.sids), frozenset(), {}, {}, nobody, nobody)
     situations: Situations = {}
     heals: list[Value] = []
     found = []

@@ -134,14 +134,26 @@ def test_a_later_report_may_have_ended_a_span(what: str, window_s: int, leader_s
     assert_spans(story, tmp_path, window_s, leader_s)
 
 
-@pytest.mark.parametrize(
-    ("what", "window_s"), [("n1 LEADING", 8), ("n1 FOLLOWING", 8), ("n1 LOOKING", 10), ("n4 FOLLOWING", 10)]
-)
-def test_a_state_behind_its_kill_may_have_ended_a_window(what: str, window_s: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("what", "span_s"), [("n1 LEADING", 8), ("n4 LOOKING", 8), ("n6 OBSERVING", 10)])
+def test_a_state_behind_its_kill_may_have_ended_a_span(what: str, span_s: int, tmp_path: Path) -> None:
+    """It may be the first state of a voter that was booting until then."""
     story = split()
-    nemesis(story, "start", 20.5, [{"down": ["n1", "n4"]}])
+    nemesis(story, "start", 20.5, [{"down": ["n1", "n4", "n6"]}])
     report(story, what, 21, 3)
-    assert_spans(story, tmp_path, window_s, 10)
+    assert_spans(story, tmp_path, span_s, span_s)
+
+
+@pytest.mark.parametrize(("error_s", "verdict"), [(0.5, "unknown"), (0.5 - NANOSECOND_S, "invalid")])
+def test_a_leader_whose_restart_is_sorted_ahead_of_its_kill_is_not_taken_to_boot(
+    error_s: float, verdict: str, tmp_path: Path
+) -> None:
+    story = Story(3)
+    report(story, "n3 ESTABLISHED", 1.5, error_s)
+    story.fault("f1", "kill", [{"down": ["n3"]}], begin=1.75, end=2)
+    for host in ("n1", "n2"):
+        story.follow(host, "n3", 1, at=2.5)
+    story.end(at=10)
+    assert in_words(story.check(tmp_path))["convergence"] == verdict
 
 
 @pytest.mark.parametrize(("at", "span_s"), [(20 - NANOSECOND_S, 10), (20, 8)])
@@ -167,6 +179,7 @@ def test_the_start_of_a_voter_gives_something_back(at: float, window_s: int, tmp
     report(story, "n4 stopped", 11, 3)
     report(story, "n5 stopped", 12)
     report(story, "n5 started", at)
+    report(story, "n5 LOOKING", 15)
     assert_spans(story, tmp_path, window_s, 2)
 
 
@@ -181,9 +194,11 @@ def test_a_stop_before_the_beginning_splits_no_span(error_s: float, span_s: int,
 
 @pytest.mark.parametrize(
     ("effect", "type", "span_s"),
-    [("down", "ok", 10), ("paused", "ok", 10), ("down", "info", 10), ("paused", "info", 6)],
+    [("down", "ok", 10), ("paused", "ok", 10), ("down", "info", 6), ("paused", "info", 6)],
 )
-def test_only_a_voter_gone_by_its_own_report_splits_a_span(effect: str, type: str, span_s: int, tmp_path: Path) -> None:
+def test_only_a_voter_stopped_by_its_own_report_splits_a_span(
+    effect: str, type: str, span_s: int, tmp_path: Path
+) -> None:
     story = split()
     report(story, "n4 stopped", 11, 3)
     nemesis(story, "start", 11.5, [{effect: ["n4"]}], fault="f3", type=type)
@@ -200,8 +215,8 @@ def test_a_report_blurred_by_over_two_minutes_withdraws_convergence(what: str, e
     assert in_words(story.check(tmp_path))["convergence"] == ("unknown" if withdrawn else "invalid")
 
 
-@pytest.mark.parametrize(("spans", "verdict"), [(1000, "valid"), (1001, "unknown")])
-def test_only_the_first_thousand_long_spans_of_leaders_are_judged(spans: int, verdict: str) -> None:
+@pytest.mark.parametrize("spans", [1000, 1001])
+def test_only_the_first_thousand_long_spans_of_leaders_are_judged(spans: int) -> None:
     story = Story(3, bounds={"stepping_down_s": 0.001})
     story.elect("n3", epoch=1, at=0.5)
     for n in range(spans):
@@ -209,7 +224,9 @@ def test_only_the_first_thousand_long_spans_of_leaders_are_judged(spans: int, ve
         nemesis(story, "stop", 1.005 + n / 100)
     report(story, "n3 LOOKING", 20, 19)  # this excuses every span that is judged
     story.end(at=40)
-    assert in_words(verdict_on(story.ops))["stepping-down"] == verdict
+    verdict = verdict_on(story.ops)
+    assert in_words(verdict)["stepping-down"] == "unknown"
+    assert any(reason.code == "too-many" for reason in verdict.unknown) is (spans > 1000)
 
 
 @pytest.mark.parametrize(("kind", "since"), [("votes", 1.02), ("epoch_acks", 1.02), ("newleader_acks", 1.04)])

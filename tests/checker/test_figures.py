@@ -13,9 +13,11 @@ def figures(story: Story, folder: Path) -> dict[str, dict[str, Any]]:
 
 
 def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None:
-    """Windows: all until 2 s, n1 and n2 until 4 s, all until 5.1 s, n2 and n3 until 7.1 s, all until the end.
+    """Windows: all until 2 s, n1 and n2 until 4 s, all until 5.1 s, n2 and n3 until 7.12 s, all until the end.
 
-    n1 and n2 have no leader from 2.02 s to 2.65 s, and n3 leads without a quorum from 2.02 s to 2.3 s.
+    Before them, n1 and n2 have one of no length while n3 still boots.  Nobody leads from the start at 0.1 s to 0.55 s.
+    n1 and n2 have no leader from 2.02 s to 2.65 s, and n3 leads without a quorum from 2.02 s to 2.3 s.  All wait
+    for n3 to follow from 4.02 s to 4.3 s, and for n1 from 7.12 s to 7.5 s.
     """
     assert figures(good(), tmp_path) == {
         "unique-leader": {"epochs": 2, "established": 2},
@@ -27,10 +29,12 @@ def test_the_figures_of_a_run_in_which_all_promises_held(tmp_path: Path) -> None
         "evidence": {"leaderships": 2},
         "convergence": {
             "bound_s": 3.2,
-            "windows": 5,
+            "windows": 6,
             "proving": 5,
-            "short": 0,
+            "short": 1,
             "longest_without_leader_s": 0.63,
+            "longest_leaderless_s": 0.63,
+            "account_s": {"led": 7.16, "waiting": 1.69, "faulted": 0.05, "excused": 0.0, "unobserved": 0.0},
         },
         "stepping-down": {"bound_s": 1.7, "leaders_without_quorum": 1, "longest_s": 0.28},
         "partial-connectivity": {
@@ -54,7 +58,7 @@ def test_what_happened_is_counted(tmp_path: Path) -> None:
 
 
 def test_a_window_without_a_leader_is_short_or_accused_and_proves_nothing(tmp_path: Path) -> None:
-    """All wait from 0.15 s to 1 s, n2 and n3 from 1.02 s to 5.1 s, and n2 and n3 again until n1 is back."""
+    """n1 and n2 wait for no time, all from 0.15 s to 1 s, and n2 and n3 from 1.02 s on: n1 never finishes its boot."""
     story = Story(3)
     story.fault("f1", "kill", [{"down": ["n1"]}], begin=1.0, end=5.1)
     story.fault("f2", "kill", [{"down": ["n1"]}], begin=5.2, end=6.0)
@@ -64,7 +68,9 @@ def test_a_window_without_a_leader_is_short_or_accused_and_proves_nothing(tmp_pa
         "windows": 3,
         "proving": 0,
         "short": 2,
-        "longest_without_leader_s": 4.08,
+        "longest_without_leader_s": 5.98,
+        "longest_leaderless_s": 6.9,
+        "account_s": {"led": 0.0, "waiting": 6.83, "faulted": 0.05, "excused": 0.02, "unobserved": 0.0},
     }
 
 

@@ -149,7 +149,7 @@ def test_a_killed_server_is_up_again_when_it_says_so() -> None:
     told.fault("ok", "start", [{"down": ["n1"]}])
     assert told.majority == "n2 n3"
     told.fault("invoke", "stop", [])
-    assert told.majority is None  # it may be starting
+    assert told.majority == "n2 n3"  # the others must not wait for it
     told.start("n1")
     told.fault("ok", "stop", [])
     assert told.majority == "n1 n2 n3"
@@ -298,7 +298,7 @@ def test_a_server_is_fit_from_its_first_report_not_from_its_start() -> None:
     """A JVM boots for up to ten seconds on a loaded machine before it can look for a leader."""
     told = Told()
     told("n1", "info", "started", {})
-    assert told.majority is None
+    assert told.majority == "n2 n3"
     told("n1", "info", "state", {"role": "LOOKING"})
     assert told.majority == "n1 n2 n3"
 

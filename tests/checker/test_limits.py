@@ -17,7 +17,7 @@ from tests.checker.test_groups import HOSTS, told_of
 
 
 def test_late_leaders_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stepping_down, "LOSSES_MAX", 1)
+    monkeypatch.setattr(stepping_down, "SPANS_MAX", 1)
     story = Story()
     story.elect("n3", epoch=1, at=0.5)
     for at in (10, 30, 50):

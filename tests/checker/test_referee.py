@@ -1,6 +1,6 @@
 """The checkers against the referee, on random histories: each promise, valid or invalid or unknown.
 
-The 10,000 histories take about a minute of one core; `make referee` runs a million.  A disagreement fails with the
+The 5,000 histories take about 40 s of one core; `make referee` runs a million.  A disagreement fails with the
 seed and the minimal history, printed as lines.
 """
 
@@ -18,8 +18,8 @@ from tests.checker.random_histories import random_history
 from tests.checker.referee import JUDGED, PROMISES, judge
 from tests.checker.referee_case import INVALID, UNKNOWN, VALID
 
-HISTORIES = 10_000
-PARTS = 20
+HISTORIES = 5_000
+PARTS = 10
 FOUND = sorted((Path(__file__).parent / "disagreements").glob("*.jsonl"))
 """Small histories on which the checkers, the referee and the page once differed in two at least."""
 

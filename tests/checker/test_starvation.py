@@ -11,8 +11,8 @@ import pytest
 import checker.excuses
 from checker.verdict import Verdict, check
 from checker.vocabulary import Recovered
+from tests.checker.comparison import in_words
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut, good
-from tests.checker.test_fitness import Told
 
 ALONE = cut("n3", "n1 n2")
 
@@ -48,25 +48,6 @@ def broken(verdict: Verdict) -> set[str]:
 
 def test_the_docs_of_the_module_are_right() -> None:
     assert doctest.testmod(checker.excuses).failed == 0
-
-
-def test_a_host_is_fit_again_when_it_has_recovered() -> None:
-    told = Told()
-    assert told.majority == "n1 n2 n3"
-    told("n2", "info", "starved", {"late_ns": 5})
-    assert told.majority is None, "n2 may join late"
-    told("n2", "info", "starved", None)
-    told("n1", "info", "recovered", {})
-    assert told.majority is None
-    told("n2", "info", "recovered", None)
-    assert told.majority == "n1 n2 n3"
-
-
-def test_a_starved_host_that_is_cut_off_spares_nobody_else() -> None:
-    told = Told()
-    told.fault("ok", "start", ALONE)
-    told("n3", "info", "starved", {})
-    assert told.majority == "n1 n2"
 
 
 # ---- convergence -----------------------------------------------------------------------------------------------------
@@ -116,6 +97,41 @@ def test_a_stall_is_dated_back_to_its_beginning(tmp_path: Path) -> None:
     assert not any("late" in reason for reason in verdict.reasons), "a report without host_time is in its order"
 
 
+def outage(story: Story, length_s: float) -> Story:
+    """The story `good`, with another election from 7.6 s on, which takes this long."""
+    story.drop("phase", 8.0)
+    story.drop("end", 9.0)
+    for host in story.hosts:
+        story.state(host, at=7.6)
+    story.elect("n3", epoch=3, at=7.55 + length_s)
+    story.end(at=9 + length_s)
+    return story
+
+
+def convergence(story: Story, folder: Path) -> str:
+    return in_words(story.check(folder))["convergence"]
+
+
+@pytest.mark.parametrize(("length_s", "verdict"), [(CONVERGENCE_S + 0.15, "valid"), (CONVERGENCE_S + 0.16, "invalid")])
+def test_a_host_that_stood_still_is_excused_for_its_delay_only(length_s: float, verdict: str, tmp_path: Path) -> None:
+    story = outage(good(), length_s)
+    story.tell("n1", "info", "starved", {"late_ns": 150_000_000, "stood_still": True}, at=8)
+    story.tell("n1", "info", "recovered", {"stood_still": True}, at=10)
+    assert convergence(story, tmp_path) == verdict
+
+
+@pytest.mark.parametrize(("stall_at", "verdict"), [(7.7, "unknown"), (10, "valid")])
+def test_a_stall_acquits_only_if_what_follows_it_keeps_the_bound(stall_at: float, verdict: str, tmp_path: Path) -> None:
+    """Two servers crash, so nobody can be accused."""
+    story = outage(good(), 6)
+    for host in ("n1", "n2"):
+        story.stopped(host, at=7.65)
+        story.started(host, at=13.4)
+        story.state(host, at=13.45, accepted_epoch=2, current_epoch=2)
+    starve(story, "n3", stall_at, stall_at + 0.7)
+    assert convergence(story, tmp_path) == verdict
+
+
 # ---- stepping down ---------------------------------------------------------------------------------------------------
 
 
@@ -133,6 +149,18 @@ def test_a_leader_whose_host_was_starved_need_not_step_down(tmp_path: Path) -> N
     assert "stepping-down" in broken(story.check(tmp_path))
     starve(story, "n3", 1.5, 2.5)
     assert "stepping-down" not in broken(story.check(tmp_path))
+
+
+@pytest.mark.parametrize(("unjudged", "accused"), [([], True), (["convergence"], False)])
+def test_followers_that_boot_are_no_quorum_if_the_system_reports_followers(
+    unjudged: list[str], accused: bool, tmp_path: Path
+) -> None:
+    story = Story(3, unjudged=unjudged)
+    story.lead("n3", epoch=1, at=0.5)
+    for host in ("n1", "n2"):
+        story.drop("state", 0.15, host)
+    story.end(at=9.0)
+    assert ("stepping-down" in broken(story.check(tmp_path))) is accused
 
 
 def test_a_leader_has_to_step_down_though_the_hosts_of_others_were_starved(tmp_path: Path) -> None:
@@ -153,14 +181,10 @@ def test_a_run_whose_every_host_was_starved_throughout_is_unknown_and_says_so(tm
     assert "every host was starved" in verdict.summary
 
 
-def test_an_act_in_which_a_host_was_starved_shows_nothing_and_says_why(tmp_path: Path) -> None:
+def test_an_act_counts_if_its_majority_converged_on_a_starved_host(tmp_path: Path) -> None:
     story = good()
     starve(story, "n2", 4.5, 7.3)
-    verdict = story.check(tmp_path)
-    assert verdict.valid == "unknown"
-    (reason,) = verdict.reasons
-    assert "in phase 'majority'" in reason
-    assert reason.endswith("(n2 did not get the processor then)")
+    assert story.check(tmp_path).valid is True
 
 
 def test_a_host_that_was_starved_for_a_while_leaves_a_note(tmp_path: Path) -> None:
@@ -170,8 +194,8 @@ def test_a_host_that_was_starved_for_a_while_leaves_a_note(tmp_path: Path) -> No
     verdict = story.check(tmp_path)
     assert verdict.valid is True
     assert verdict.notes == [
-        "n2 was starved of the processor for 0.75 s (2 times; late by up to 0.7 s), so its server was not judged by "
-        "time then"
+        "n2 was starved of the processor for 0.75 s (2 times; late by up to 0.7 s); that time is not held against "
+        "its server"
     ]
 
 

@@ -43,8 +43,9 @@ def test_invalid_beats_unknown_beats_valid(verdicts: tuple[Valid, ...]) -> None:
 
 def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
     assert good().check(tmp_path).summary == (
-        "Valid: 2 epochs had one leader each, every healthy majority had a leader within 3.2 s "
-        "(the longest wait was 0.63 s), and none of 4 acknowledged values was lost, under 2 verified faults of 2 kinds."
+        "Valid: 2 epochs had one leader each, every healthy majority had a leader within 3.2 s, and none of 4 "
+        "acknowledged values was lost, under 2 verified faults of 2 kinds. "
+        "Longest time without a leader: 0.63 s; longest judged wait: 0.63 s."
     )
 
 
@@ -241,6 +242,7 @@ RULES: dict[str, tuple[Any, str, Any]] = {
     "bad-leader-of-paused-followers-stays": (checker.effects.Effects, "paused", lambda *_: 0),
     "bad-accepted-epoch-forgotten-in-a-crash": (checker.promises.epochs.Epochs, "_fell", nothing),
     "bad-current-epoch-forgotten-in-a-crash": (checker.promises.epochs.Epochs, "_fell", nothing),
+    "bad-epoch-on-the-disk-forgotten-in-a-restart": (checker.promises.epochs.Epochs, "_load", nothing),
     "bad-vote-vanished-within-its-epoch": (checker.promises.votes, "keeps", lambda *_: True),
     "bad-epoch-not-on-the-disk-after-a-kill": (checker.promises.stored.StoredAsReported, "_lost", nothing),
     "bad-acknowledged-value-lost": (checker.promises.durability.Values, "committed_outside", lambda *_: iter(())),

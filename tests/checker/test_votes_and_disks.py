@@ -57,7 +57,7 @@ def test_the_disk_of_a_dead_server_holds_the_vote_that_it_reported(before: Vote,
     story.tell("n1", "info", "stored", {"granted": granted(after)}, at=5.12)
     verdict = story.check(tmp_path)
     assert valid(verdict, "stored") is TRANSITIONS[before, after]
-    assert valid(verdict, "votes") is True, "what it says and what its disk holds are compared each with itself"
+    assert valid(verdict, "votes") is ((before, after) != ((5, 3), (5, 2))), "only a double vote breaks both"
 
 
 @pytest.mark.parametrize(
