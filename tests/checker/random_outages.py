@@ -26,6 +26,10 @@ class RandomOutages(RandomRun):
         if self.chance["outage"]:
             self.wait(1)
             self.rng.choice((self.lose_leader, self.lose_leader, self.isolate_leader))()
+            # Else the acts of the end are seldom shown, and that hides the verdict on the outage.
+            while self.faults:
+                self.end_fault()
+            self.elect()
 
     def lose_leader(self) -> None:
         """With no fault.  Some servers may not notice, or not report it."""
@@ -48,9 +52,9 @@ class RandomOutages(RandomRun):
 
     def linger(self, most_s: float) -> None:
         interludes = [self.hiccup, self.hiccup, self.doubtful_fault, self.crash_loop, self.reboot]
+        interludes = self.rng.sample(interludes, self.rng.choice((1, 1, 2, 3)))
         interludes += [self.status, self.status, self.create] * bool(self.chance["witness"])
-        interludes = self.rng.sample(interludes, self.rng.choice((1, 2, 3)))
-        for _ in range(self.rng.randrange(6)):
+        for _ in range(self.rng.randrange(8 if self.chance["witness"] else 6)):
             self.wait(most_s)
             self.rng.choice(interludes)()
         self.wait(most_s)
@@ -65,7 +69,7 @@ class RandomOutages(RandomRun):
             self.report(host, "starved", {"late_ns": delay, **still} if stated else still)
             del self.told[-1][2]["host_time"]
             self.now += delay
-        if rng.random() < 0.2:
+        if rng.random() < 0.1:
             self.hiccup()
         self.now += rng.choice((0, SECOND, SECOND, 3 * SECOND))
         if rng.random() < 0.95:

@@ -463,7 +463,7 @@ class RandomRun(RandomReports):
             self.storm()
         if rng.random() < 0.95:
             self.phase("core" if old else "majority")
-            if rng.random() < 0.7:
+            if rng.random() < (0.15 if self.chance["outage"] else 0.7):
                 self.begin_fault()
                 self.react()
             elif self.leader is None:

@@ -9,9 +9,10 @@ from itertools import pairwise
 import pytest
 
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
+from tests.checker.referee_account import Account
 from tests.checker.referee_case import Case
 from tests.checker.referee_reports import leaderships
-from tests.checker.referee_time import partial_connectivity
+from tests.checker.referee_time import measured, partial_connectivity
 from tests.checker.referee_world import ANYTHING, effects_of, in_order
 
 HISTORIES = 1_000
@@ -48,6 +49,10 @@ class Told:
     def majorities(self) -> set[frozenset[str] | None]:
         """Those that had to have a leader."""
         return {world.situation.majority for world in self.case.worlds}
+
+    def has_failed_step(self) -> bool:
+        windows = measured(self.case, [world.situation.majority for world in self.case.worlds], of_leader=False)
+        return any(window.failed for window in windows)
 
     def shows_in_pieces(self) -> bool:
         return any(
@@ -87,6 +92,16 @@ HOLDS: dict[str, Callable[[Told], bool]] = {
     "ended early": lambda told: (told.case.end or {}).get("complete") is False,
     "nothing judged": lambda told: len(told.run.get("unjudged", ())) > 2,
     "majority of some": lambda told: any(m and len(m) < len(told.case.ensemble.voters) for m in told.majorities()),
+    "hiccup": lambda told: not all(map(told.case.is_stall, told.case.periods)),
+    "stall": lambda told: any(map(told.case.is_stall, told.case.periods)),
+    "standstill": lambda told: any(period.stood_still for period in told.case.periods),
+    "failed step in a window": lambda told: told.has_failed_step(),
+    "unverified fault": lambda told: any(world.faults.sure != world.faults.verified for world in told.case.worlds),
+    "crash": lambda told: any(world.crashed for world in told.case.worlds),
+    "slow boot": lambda told: Account(told.case).has_slow_boot(),
+    "server that may be back": lambda told: any(world.situation.back for world in told.case.worlds),
+    "second witness": lambda told: "complete_reports" in told.run and any(op["f"] == "status" for op in told.ops),
+    "lie": lambda told: bool(told.case.lies),
     "partly connected": lambda told: partial_connectivity(told.case)["windows"] > 0,
 }
 
