@@ -22,6 +22,7 @@ from harness.simulator.worker import make_processes
 from tests.checker.comparison import Kind, compare_seeds, shrink, table
 from tests.checker.random_histories import random_history
 
+KEEP = Path("build/referee")
 CHUNK = 500
 KEPT_MAX = 5
 """Maximum number of minimal files of one kind of disagreement."""
@@ -51,7 +52,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1_000_000, help="Number of histories. Default: a million.")
     parser.add_argument("--first", type=int, default=0, help="The first seed. Default: 0.")
     parser.add_argument("--processes", type=int, default=2, help="Number of processes. Default: 2.")
-    parser.add_argument("--keep", type=Path, required=True, help="Folder for minimal histories of disagreements.")
+    parser.add_argument("--keep", type=Path, default=KEEP, help=f"Folder for minimal histories. Default: {KEEP}.")
     parser.add_argument("--resume", action="store_true", help="Go on where the last run with this folder was stopped.")
     wanted = parser.parse_args()
     wanted.keep.mkdir(parents=True, exist_ok=True)

@@ -13,7 +13,7 @@ import pytest
 
 import checker.promises.convergence
 import tests.checker.referee_time
-from tests.checker.comparison import checked, compare, compare_seeds, differences, shrink, table
+from tests.checker.comparison import checked, compare, compare_file, compare_seeds, shrink, table
 from tests.checker.random_histories import random_history
 from tests.checker.referee import JUDGED, PROMISES, judge
 from tests.checker.referee_case import INVALID, UNKNOWN, VALID
@@ -70,7 +70,7 @@ def test_a_throne_that_empties_long_after_it_was_judged_full_is_missed(tmp_path:
 
 @pytest.mark.parametrize("path", [pytest.param(p, id=p.stem) for p in FOUND])
 def test_the_checkers_and_the_referee_agree_where_they_once_did_not(path: Path) -> None:
-    assert differences(checked(path), judge(path)) == []
+    assert compare_file(path)[1] == []
 
 
 @pytest.mark.parametrize("path", [pytest.param(p, id=p.stem) for p in SMALL if not p.stem.startswith("malformed")])
