@@ -5,7 +5,7 @@ The rules:
 1.  A failure is the same in both nights if its code, system and planted bug are.  A night of a version before 0.3 has
     no codes, so against it the promise stands for the code.
 2.  `chance` of a failure that came in one night alone: that all its runs fall into that night, if both nights were
-    equally bad (Fisher's exact test).  Only runs of its system count, in the worlds where it came.
+    equally bad (Fisher's exact test).  Only runs of its system and planted bug count, in the worlds where it came.
 3.  A failure of the earlier night is *gone* only if the later one made such runs.  Otherwise it was *not run*.
 4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier night, or
     its chance is below `LEVEL`, which all failures share.  One bug breaks promises in several ways, some of them
@@ -18,7 +18,6 @@ The rules:
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
@@ -154,12 +153,14 @@ class _ReadNight:
         return {key: count for key, count in runs.items() if count}
 
     def runs_of(self, failure: _Identity, worlds: Collection[str]) -> int:
-        """The runs of its system in these worlds: those with its planted bug, or all if none had that."""
-        by_bug: Counter[str] = Counter()
-        for (world, setting, _), counted in self.found.tally.by.items():
-            if world in worlds and self.systems[setting] == failure.system:
-                by_bug[self.found.tally.planted.get(setting, "")] += counted.valid + counted.invalid
-        return by_bug[failure.bug] or (by_bug.total() if failure.bug else 0)
+        """The judged runs of its system, with the same planted bug, in these worlds."""
+        tally = self.found.tally
+        return sum(
+            counted.valid + counted.invalid
+            for (world, setting, _), counted in tally.by.items()
+            if world in worlds
+            and (self.systems[setting], tally.planted.get(setting, "")) == (failure.system, failure.bug)
+        )
 
     def broke(self, failure: _Identity) -> bool:
         """Whether its system, with the same planted bug, failed in any way."""
@@ -297,7 +298,7 @@ def _reached(night: _ReadNight, other: _ReadNight) -> ReachedByNight:
 # ---- in words --------------------------------------------------------------------------------------------------------
 
 
-_TITLES = {"new": "New failures:", "gone": "Gone failures:", "not run": "Failures whose system did not run again:"}
+_TITLES = {"new": "New failures:", "gone": "Gone failures:", "not run": "Failures that the later night did not test:"}
 
 
 def table(found: ComparedNights) -> str:
@@ -338,7 +339,7 @@ def _failure(failure: FailureInNights) -> str:
     return (
         f"  {failure.promise}: {failure.message}{planted}{expected}\n"
         f"    {failure.failed} of {number(failure.runs, 'run')}, "
-        f"{other if failure.runs_of_other else f'and the other night made no such runs of {failure.system}'}"
+        f"{other if failure.runs_of_other else 'and the other night made no such runs'}"
     )
 
 

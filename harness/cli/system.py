@@ -61,7 +61,7 @@ def check(name: str, log_path: Path | None, server: int, start_s: float | None) 
     else:
         under_test = system_of(systems.given(plan, name, where=""))
     text = "" if log_path is None else _text(log_path)
-    for line in _promises(under_test):
+    for line in _promises(under_test) if isinstance(under_test, Described) else ():
         click.echo(line)
     if start_s is not None:
         under_test, text, said = started(read(Path(name)), start_s)

@@ -60,6 +60,8 @@ def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None
     found = compare(night(tmp_path / "a", LOST), night(tmp_path / "b", None, plan=other))
     assert (found.valid, [failure.change for failure in found.failures]) == ("unknown", ["not run"])
     assert "Gone" not in table(found)
+    planted = night(tmp_path / "c", broke("lost-write", "value 7 was lost", bug="trunc-skipped"))
+    assert [failure.change for failure in compare(planted, night(tmp_path / "d", None)).failures] == ["not run"]
 
 
 def test_a_night_without_codes_is_compared_by_promise(tmp_path: Path) -> None:

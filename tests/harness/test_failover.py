@@ -6,13 +6,14 @@ import itertools
 import math
 import re
 import shutil
+from contextlib import nullcontext
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from checker.history import Op
-from harness import UsageError
+from harness import HarnessError, UsageError
 from harness.cli.failover import _asked
 from harness.cli.onethrone import main
 from harness.plan.hosts import HostsPlan
@@ -349,7 +350,7 @@ def test_wrong_input_is_refused_before_anything_is_made(
 
 @pytest.mark.parametrize(("history", "broken"), [("bad-two-leaders-in-one-epoch", True), ("good-run", False)])
 def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement_invalid(
-    tmp_path: Path, history: str, broken: bool
+    tmp_path: Path, history: str, broken: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run = tmp_path / "runs" / "1-onethrone" / "20261201T210000Z"
     run.mkdir(parents=True)
@@ -359,6 +360,10 @@ def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement
     assert (found.valid is False, len(found.broken)) == (broken, int(broken))
     assert words.table(found).startswith("Invalid: 1 run broke a promise.") == broken
     assert (run / "report.html").is_file()
+
+    monkeypatch.setattr(Measurement, "_run", lambda *_: None)  # no run adds a round
+    with nullcontext() if broken else pytest.raises(HarnessError, match="added no round"):
+        assert Measurement(tmp_path, plan, Progress(quiet=True)).carry_out().valid is False
 
 
 def test_a_system_with_many_groups_is_measured_with_one_unless_the_command_line_says_otherwise() -> None:

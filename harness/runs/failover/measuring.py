@@ -103,8 +103,8 @@ class Measurement:
     def carry_out(self) -> Failover:
         """Measure what is missing.  The systems take turns, so that a busy machine is busy for all of them.
 
-        HarnessError: the runs of a system add no rounds.  KeyboardInterrupt: a run was interrupted; what was measured
-        until then is in the folder.
+        HarnessError: the runs of a system add no rounds, and break no promise.  KeyboardInterrupt: a run was
+        interrupted; what was measured until then is in the folder.
         """
         found, fruitless = self.found(), 0
         while to_go := found.to_go:
@@ -113,6 +113,8 @@ class Measurement:
                     self._run(target, missing)
             found = self.found()
             fruitless = fruitless + 1 if found.to_go == to_go else 0
+            if fruitless == FRUITLESS_MAX and found.broken:
+                break  # a broken promise is an answer, and may be the reason
             if fruitless == FRUITLESS_MAX:
                 raise HarnessError(
                     f"{FRUITLESS_MAX} runs of each system, one after the other, added no round",
