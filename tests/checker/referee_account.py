@@ -161,10 +161,10 @@ class Account:
         booting = [world.situation.boots(host) for world in worlds]
         alive = next((n for n, world in enumerate(worlds) if world.runs[host] is not None), None)
         if alive is not None and self.case.sorted[alive]["f"] == "state":
-            booting[:alive] = [True] * alive
+            yield length([self.between(0, alive)])
         hindered = [unfits(world.faults.verified, host) for world in worlds]
         excused = [self.between(n, over) for n, over in spans(hindered) if hindered[n]]
-        return (length(outside(self.between(n, over), excused)) for n, over in spans(booting) if booting[n])
+        yield from (length(outside(self.between(n, over), excused)) for n, over in spans(booting) if booting[n])
 
     def has_slow_boot(self) -> bool:
         ensemble, bound = self.case.ensemble, self.case.bound("boot_s", 0, 15_000)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import pairwise
 
 from tests.checker.referee_case import NOT_JUDGED, NOT_TESTED, Case
-from tests.checker.referee_world import Value, earliest, is_established, is_number, is_silent, latest, said
+from tests.checker.referee_world import REPORTS, Value, earliest, is_established, is_number, is_silent, latest, said
 
 
 def unique_leader(case: Case) -> str:
@@ -73,10 +74,22 @@ def granted(op: Value) -> Value:
     return dict(said(op).get("granted") or {})
 
 
+def memory(op: Value) -> list[object]:
+    return [op["f"], *(said(op).get(field) for field in ("accepted_epoch", "current_epoch", "granted"))]
+
+
+def records(case: Case) -> Iterator[list[Value]]:
+    """Each host's `state`, `started`, `stopped` and `stored`, without the states that only repeat epochs and vote."""
+    for host in case.ensemble.sids:
+        ops = [op for op in case.sorted if op["process"] == host]
+        new = [op for n, op in enumerate(ops) if not n or op["f"] != "state" or memory(op) != memory(ops[n - 1])]
+        yield [op for op in new if op["f"] in (*REPORTS, "stored")]
+
+
 def votes(case: Case) -> str:
     reported = False
     lost = []
-    for ops in case.said_by.values():
+    for ops in records(case):
         last: dict[str, Value] = {}  # by kind: the report with the last vote
         for op in ops:
             if op["f"] == "started" and last:
@@ -97,7 +110,7 @@ def votes(case: Case) -> str:
 def stored(case: Case) -> str:
     compared = False
     lost = []
-    for ops in case.said_by.values():
+    for ops in records(case):
         for n, disk in enumerate(ops):
             before = [op for op in ops[:n] if op["f"] != "stored"] if disk["f"] == "stored" else []
             if not before or before[-1]["f"] != "stopped":

@@ -140,7 +140,7 @@ def is_failed_step(case: Case, one: Span, two: Span, of_leader: bool) -> bool:
         return False
     return (
         (case.sorted[one.over]["type"], case.sorted[two.first]["type"]) == ("invoke", "fail")
-        and max(op["time"] for op in case.sorted[: two.first + 1]) - one.end <= 60 * 10**9
+        and max(op["time"] for op in case.sorted[: two.first + 1]) - earliest(case.sorted[one.over]) <= 60 * 10**9
         and not any(
             (op["type"] in ("ok", "info") and op["value"]["step"] != "arm")
             if op["process"] == "nemesis"
@@ -158,8 +158,9 @@ def measured(case: Case, holds: Sequence[Hosts | None], *, of_leader: bool) -> l
     for span in unbroken(case, holds, of_leader):
         if found and is_failed_step(case, found[-1], span, of_leader):
             last = found[-1]
-            last.failed.append((last.end, span.begin))
-            last.failed_places.append((last.over or 0, span.first))
+            assert last.over is not None
+            last.failed.append((earliest(case.sorted[last.over]), span.begin))
+            last.failed_places.append((last.over, span.first))
             last.over, last.end = span.over, span.end
         else:
             found.append(span)
