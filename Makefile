@@ -13,7 +13,7 @@
 #   make vms     virtual machines as hosts, with every kind of fault: 40 minutes without KVM
 #   make attach  faults on ZooKeeper ensembles that systemd and podman run, and everything as it was after them: 12 minutes
 #   make search  guided search against random seeds, for docs/search-trials.md: four hours of a core; goes on where it was
-#   make journeys  every journey, with those that need hosts for minutes: about half an hour
+#   make journeys  every journey, with those that need hosts for minutes: about an hour
 #   make recordings  record again the runs that journeys start from: 10 minutes
 #   make bench   what is judged by time, as ratios
 #   make audit   known vulnerabilities of what requirements.lock installs; needs the internet

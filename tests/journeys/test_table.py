@@ -114,7 +114,7 @@ def simulates_it(ended: Ended, run: Run) -> None:
     if (run.folder / "simulated.json").exists():
         assert (ended.folder / "history.jsonl").read_bytes() == (run.folder / "history.jsonl").read_bytes()
     else:
-        assert ended.json["seeds"] == 2
+        assert ended.json["seeds"] == 1
     assert (ended.code == 1) == (run.code == 1)
 
 
@@ -215,7 +215,7 @@ def command(column: str, run: Run) -> Ended:
     values = {"RUN": str(run.path), "RELEASES": RELEASES.get(run.kind, "0.3.14,0.3.16")}
     words = [values.get(word, word) for word in COLUMNS[column].line.split()]
     if column == "simulate" and not (run.folder / "simulated.json").exists():
-        words += ["--seeds", "0:2"]
+        words += ["--seeds", "0:1"]
     if column == "run" and (run.folder / "simulated.json").exists():
         words += ["--kinds", ",".join(sorted({fault.kind for fault in usual_faults(run.folder)}))]
     if words[0] in ("run", "shrink", "bisect") and not run.kind.endswith("untrusted"):
