@@ -24,7 +24,8 @@ The rules:
 9.  Some faults of one server may wait for an event (`triggers`) and then hit the server that reported it.  They have a
     generator of their own, and everything else is drawn as without them.
 10. The leader is isolated for all of act one, if partitions are allowed.  No fault of a bout outlasts a bound, and a
-    leader that is dead or paused cannot step down: only this cut tests `stepping-down` in every run.
+    leader that is dead or paused cannot step down: only this cut tests `stepping-down` in every run.  Some bugs need
+    a leader that is dead or paused for as long, so the cut is left out where a long fault has done its work.
 
 Example: `draw(7, 5)` is a minute for five servers, 24 faults of 13 kinds, with acts of 12 s at the end.
 """
@@ -154,6 +155,7 @@ def draw(
         passing = [_lasting(longer, fault, begins, bout_s, fault_s, bouts_end, lasting) for fault in passing]
         drawn += [_waiting(waiting, fault, begins + bout_s, triggers, events) for fault in passing]
     isolate_leader = ISOLATE.kind in able if isolate_leader is None else isolate_leader
+    isolate_leader = isolate_leader and not any(_cuts_leader(fault, act) for fault in drawn)
     drawn += _for_good(rng, able, (servers - 1) // 2 if spared is None else spared, majority_at, isolate_leader)
     drawn.sort(key=lambda fault: fault.at_s)
     return Schedule(
@@ -278,6 +280,12 @@ def _params(rng: random.Random, card: Card) -> Params:
     """
     in_turn = sorted(KINDS.values(), key=lambda kind: kind.shaped)
     return {kind.name: kind.draw(rng, card.variant) for kind in in_turn}[card.kind]
+
+
+def _cuts_leader(fault: Fault, least_s: float) -> bool:
+    """Whether the fault isolates the leader for at least this long."""
+    isolates = (fault.kind, fault.targets, fault.shape) == (ISOLATE.kind, "leader", ISOLATE.shape)
+    return isolates and (fault.for_s or 0) >= least_s
 
 
 def _for_good(

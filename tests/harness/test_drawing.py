@@ -50,3 +50,10 @@ def test_a_simulated_seed_cuts_the_leader_off_unless_the_user_left_partitions_ou
     for seed, knobs in enumerate(own):
         assert cut_s(drawn_for(seed, 3, SimulatorSettings(), knobs)[0]) > 9
         assert not cut_s(drawn_for(seed, 3, SimulatorSettings(), draw_knobs(seed, ("kill", "pause")))[0])
+
+
+def test_a_long_run_whose_storm_cut_the_leader_off_may_end_with_another_fault() -> None:
+    plans = [PLAN.replace(seed=seed, time=TimePlan(limit_s=200.0)) for seed in range(30)]
+    schedules = [scheduling.draw(plan, system_of(plan), {"nft"}).schedule for plan in plans]
+    assert all(cut_s(schedule) > 9 for schedule in schedules)
+    assert {fault.kind for one in schedules for fault in one.faults if fault.for_s is None} > {"partition"}
