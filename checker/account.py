@@ -3,7 +3,7 @@
 The model.  Each instant, by the `time` of the ops, is exactly one of these:
 
 ==============  ========================================================================================================
-`led`           the healthy majority has converged; where there is none, the group has a leader all the same
+`led`           the healthy majority has converged, stalled hosts aside; or there is none, but the group has a leader
 `waiting`       the healthy majority has not converged
 `faulted`       verified faults, and servers that boot, leave no majority that could converge
 `excused`       as `waiting`, while a member's host is starved; or a step of the nemesis has no answer yet
@@ -60,9 +60,9 @@ class Stretch:
         self.pending: list[Excuse] = []
         """The times in which a step of the nemesis had no answer yet."""
         self.crashed: list[str] = []
-        """The servers that were down in it with no fault."""
-        self.in_doubt = False
-        """A fault that nobody verified may have caused a part of it."""
+        """The servers that were down in it with no verified fault."""
+        self.in_doubt = ""
+        """What else nobody knows about a part of it, in words."""
 
     def doubt(self, world: Availability, bound_ns: int, what: str) -> Reason | None:
         """Why the stretch cannot count as within the bound; None if it can.  `what` begins the message."""
@@ -84,9 +84,13 @@ class Stretch:
         hosts, excuses = sorted(self.hosts), world.conditions.starvation.excuses
         starved = [h for h in hosts if any(e.since < until and e.until > since for e in excuses([h], since, until, 0))]
         if self.crashed:
-            return "crashed", f"{', '.join(self.crashed)} had stopped with no fault", self.crashed
+            return (
+                "crashed",
+                f"{', '.join(self.crashed)} had stopped, and no verified fault explains that",
+                self.crashed,
+            )
         if self.in_doubt:
-            return "in-doubt", "a fault was not verified, or a server had not reported yet", hosts
+            return "in-doubt", self.in_doubt, hosts
         if starved:
             return "starved", f"{', '.join(starved)} did not get the processor then", starved
         if self.pending:
@@ -149,7 +153,7 @@ class Account:
     def __init__(self, world: Availability, bound_ns: int = FOR_EVER, record: bool = False) -> None:
         self.world = world
         self.state: str | None = None
-        """None before the first start, and once the run has begun to stop its servers: that time is ours."""
+        """None before the first start, and once the run has stopped a quorum at its end: that time is ours."""
         self.totals_ns = dict.fromkeys((LED, WAITING, FAULTED, EXCUSED, UNOBSERVED), 0)
         self.converged = False
         """Whether the healthy majority has converged."""
@@ -201,11 +205,12 @@ class Account:
             return
         if has_leader is not (self.leaderless_since is None):
             self._count_leaderless(now, has_leader)
-        if self.converged or (has_leader and not situation.members):
+        stalled = world.conditions.starvation.stalled
+        if self.converged or (has_leader and (not situation.members or (stalled and world.converged(stalled)))):
             state = LED
         elif situation.members:
             state = EXCUSED if situation.members & world.conditions.starvation.now else WAITING
-        elif situation.verified_majority is None:
+        elif situation.faulted:
             state = FAULTED
         else:
             state = EXCUSED if world.conditions.under_way else UNOBSERVED
@@ -224,17 +229,20 @@ class Account:
 
     def _note_conditions(self, op: Op, now: int) -> None:
         """Opens and closes the account, times the boots, and ends the stretch if the majority's members changed."""
-        world = self.world
+        world, conditions, electorate = self.world, self.world.conditions, self.world.electorate
         booting, members = world.situation.booting, world.situation.verified_majority
-        if world.conditions.phase == "end" and type(op.value) is Stopped:
+        stopped = type(op.value) is Stopped
+        if stopped and conditions.phase == "end" and not electorate.quorum(electorate.voters & ~conditions.stopped):
             self.close(now)
-        elif self._began is None and (world.known | booting) & world.electorate.voters:
+        elif self._began is None and (world.known | booting) & electorate.voters:
             self._began, self._open = now, True
         if not self._open:
             return
-        if booting != self._booting or self._unheard or self._boot_ns or (booting and world.conditions.verified):
+        if booting != self._booting or self._unheard or self._boot_ns or (booting and conditions.verified):
             self._time_boots(now)
-        if members != self._members and (op.type == "ok" or type(op.value) is Stopped or world.joined is op):
+        if members != self._members and (
+            op.type == "ok" or world.joined is op or (stopped and not conditions.under_way)
+        ):
             self._members = members
             self._end_stretch(now)
 
@@ -245,7 +253,7 @@ class Account:
         if state in (None, LED, FAULTED):
             self._end_stretch(now)
         else:
-            hosts = world.majority or world.situation.verified_majority or frozenset()
+            hosts = world.majority or world.situation.verified_majority or frozenset(world.voters)
             if self._pending:
                 self._end_pending(now)
             if self._stretch is None:
@@ -255,7 +263,8 @@ class Account:
                 stretch.hosts |= hosts
             if world.situation.crashed:
                 stretch.crashed = sorted({*stretch.crashed, *world.effects.hosts_down(world.situation.crashed)})
-            stretch.in_doubt = stretch.in_doubt or state == UNOBSERVED
+            if state == UNOBSERVED:
+                stretch.in_doubt = world.doubt()
             self._pending = state == EXCUSED and world.majority is None
         self.state, self._state_since = state, now
 

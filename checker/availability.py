@@ -280,7 +280,7 @@ class Availability(Servers):
         """Whether `host` holds a quorum with those of the other voters that may still be talking with it."""
         situation, conditions = self.situation, self.conditions
         silent = situation.gone
-        if not self._reports_followers:  # a follower may then boot for ever
+        if not self._reports_followers or self.run.complete_reports is False:  # a follower may then work unreported
             silent &= conditions.gone
         key = (host, silent | ~others)
         quorate = situation.quorate.get(key)
@@ -288,9 +288,12 @@ class Availability(Servers):
             quorate = situation.quorate[key] = self.electorate.may_have_quorum(conditions.sure, key[1], host)
         return quorate
 
-    def converged(self) -> bool:
-        """Whether there is a healthy majority, one of its members leads, and all others follow it."""
-        members = self.situation.members
+    def converged(self, without: int = 0) -> bool:
+        """Whether there is a healthy majority, one of its members leads, and all others follow it.
+
+        `without`: members that need not follow, and may not lead.
+        """
+        members = self.situation.members & ~without
         for leader, followers in self.followers.items():
             if members & self.effects.down[leader] and not members & ~followers:
                 return True
@@ -306,6 +309,13 @@ class Availability(Servers):
             if runs and self.may_have_quorum(leader, followers if self._reports_followers else -1):
                 return True
         return False
+
+    def doubt(self) -> str:
+        """Why there is no healthy majority although verified faults leave one, in words."""
+        silent = self.effects.hosts_down((self._unheard | self.situation.back) & self.electorate.voters)
+        if silent and self.conditions.possible == self.conditions.verified:
+            return f"nothing was known of {', '.join(silent)}"
+        return f"nobody verified whether a fault was in force ({', '.join(self.conditions.unverified())})"
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         ensemble = self.run.ensemble

@@ -114,6 +114,8 @@ class Conditions:
         """The effects that are surely in force."""
         self.verified = 0
         """Those of them whose faults were verified."""
+        self.ours = 0
+        """The effects that explain why a server does not run: those verified, and those of steps under way."""
         self.events = 0
         """Counts the ops that may have changed something: all but the nemesis's `invoke` and `fail`."""
         self.under_way: set[str] = set()
@@ -132,7 +134,7 @@ class Conditions:
         self.key = 0
         """Everything that a `Situation` depends on, in one number."""
         self.crashed = 0
-        """The hosts whose servers do not run, although no fault may have stopped them."""
+        """The hosts whose servers do not run, although no fault of ours explains it."""
         self.stateless = 0
         """The hosts whose servers have no known state after the last op."""
         self.stopped_at: dict[str, int] = {}
@@ -170,7 +172,7 @@ class Conditions:
         return False
 
     def _fault(self, op: Op, value: FaultOp) -> bool:
-        name, possible, sure, verified = value.fault, self.possible, self.sure, self.verified
+        name, possible, sure, verified, ours = value.fault, self.possible, self.sure, self.verified, self.ours
         if op.time > self.last_step:  # noqa: PLR1730 - twice as fast as max
             self.last_step = op.time
         if op.type == "invoke":
@@ -187,7 +189,7 @@ class Conditions:
             self._heal_again(op, name, fault)
         self._faults_now = None
         self._add_up(op)
-        if possible == self.possible and sure == self.sure and verified == self.verified:
+        if possible == self.possible and sure == self.sure and verified == self.verified and ours == self.ours:
             return False
         if op.type == "ok" and value.step == "stop" and (back := possible & ~self.possible & self.effects.downs):
             self._run(back, True)  # that is verified, whether or not they report it
@@ -237,15 +239,17 @@ class Conditions:
             self.running[host] = runs
 
     def _add_up(self, op: Op) -> None:
-        possible = sure = verified = 0
+        possible = sure = verified = pending = 0
         for fault in self._faults.values():
             possible |= fault.possible
             sure |= fault.sure
             if fault.shown:
                 verified |= fault.sure
+            if fault.saved is not None:
+                pending |= fault.possible
         if released := self.sure & ~sure & self.effects.downs:
             self.released_at.update(dict.fromkeys(self.effects.hosts_down(released), op.earliest))
-        self.possible, self.sure, self.verified = possible, sure, verified
+        self.possible, self.sure, self.verified, self.ours = possible, sure, verified, verified | pending
 
     def _conclude(self) -> None:
         """Works out what the effects mean for the servers."""
@@ -255,15 +259,19 @@ class Conditions:
         self.stateless |= self.stopped
         self.unfit = effects.unfit(possible)
         self.gone = effects.paused(sure) | self.stopped
-        self.crashed = self.stopped & ~(possible | possible >> effects.first["disk"])
+        self.crashed = self.stopped & ~(self.ours | self.ours >> effects.first["disk"])
         width = possible.bit_length()  # the other two sets of effects are parts of this one
         effects_key = ((possible << width | sure) << width | self.verified) << 32 | width
-        self.key = effects_key << len(effects.hosts) | self.stopped
+        self.key = (effects_key << len(effects.hosts) | self.stopped) << len(effects.hosts) | self.crashed
 
     def stopped_by(self, hosts: int) -> int:
         """The time, in ns, by which those of these servers had surely stopped that are down by their own word alone."""
         hosts &= self.stopped & ~(self.sure | self.effects.paused(self.sure))
         return max((self.stopped_at.get(host, -FOR_EVER) for host in self.effects.hosts_down(hosts)), default=-FOR_EVER)
+
+    def unverified(self) -> list[str]:
+        """The faults of which some possible effect is not verified, each as its kind and name."""
+        return [f"{fault.f} {name}" for name, fault in self._faults.items() if fault.possible & ~self.verified]
 
     def faults_now(self) -> list[dict[str, Any]]:
         """The faults that may be in force, for a violation."""

@@ -21,36 +21,42 @@ class Situation:
     def __init__(
         self, electorate: Electorate, conditions: Conditions, known: int, crashed: int, unheard: int, back: int
     ) -> None:
-        effects, possible, sure, verified = (
-            electorate.effects,
-            conditions.possible,
-            conditions.sure,
-            conditions.verified,
-        )
+        effects = electorate.effects
+        possible, sure, verified = conditions.possible, conditions.sure, conditions.verified
         self.fit = fit = known & ~conditions.unfit
         self.back = back
         """The servers that have no known state, but whose last state may be from after their restart."""
         self.booting = effects.downs & ~(known | conditions.stopped | unheard | back)
         """The servers that run, and have not reported a state since they started."""
-        self.crashed = (crashed | conditions.crashed) & electorate.voters & ~(known | sure)
-        """The voters that stopped with no fault, and have not reported a state since."""
+        self.crashed = (crashed | conditions.crashed) & electorate.voters & ~(known | verified)
+        """The voters that stopped with no verified fault, and have not reported a state since."""
         self.gone = conditions.gone & ~back | effects.paused(sure) | self.booting
         self.members = electorate.majority(possible, sure, self.gone, fit)
         self.majority = electorate.quorum(self.members)
         """The majority that has to have a leader: `members` by name."""
         self.verified_majority = self.majority
         """The one that there would be if only verified faults had happened: no others, and no crashes."""
+        self.faulted = self.majority is None
+        """Verified faults, and servers that boot, are why no majority could converge."""
         if verified != possible or self.crashed or unheard or back:
             up = known | self.crashed | back
             gone = effects.downs & ~up | effects.paused(verified)
             members = electorate.majority(verified, verified, gone, up & ~effects.unfit(verified))
             self.verified_majority = electorate.quorum(members)
+            self.faulted = not members and not (
+                self.crashed and self._crashes_cost_the_quorum(electorate, verified, up)
+            )
         certain = possible == sure and conditions.stopped | known == effects.downs
         self.partly_connected = not self.members and certain and electorate.connected_quorum(possible, fit)
         """No majority has to have a leader, nothing is in doubt, and yet fit voters that reach each other, directly or
         through others of them, hold a quorum."""
         self.quorate: dict[tuple[str, int], bool] = {}
         """The memo table of `Availability.may_have_quorum`, by leader and silent voters."""
+
+    def _crashes_cost_the_quorum(self, electorate: Electorate, verified: int, up: int) -> bool:
+        fit = up & ~electorate.effects.unfit(verified)
+        connected = electorate.connected_quorum
+        return connected(verified, fit) and not connected(verified, fit & ~self.crashed)
 
 
 class Electorate:

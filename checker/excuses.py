@@ -141,6 +141,8 @@ class Starvation:
     def __init__(self, bits: Mapping[str, int], detection_ns: int) -> None:
         self.now = 0
         """The hosts that are starved now, a bit each."""
+        self.stalled = 0
+        """Those of them whose period began with a delay that is a stall by itself."""
         self.periods: dict[str, list[Period]] = {}
         """By host, in order; only of hosts that were starved."""
         self._bits = bits
@@ -158,11 +160,14 @@ class Starvation:
             last.note_delay(starved.value.late_ns)
         else:
             periods.append(Period(starved))
+            if starved.value.late_ns is not None and starved.value.late_ns >= self._detection_ns:
+                self.stalled |= self._bits[host]
         self.now |= self._bits[host]
 
     def end(self, host: str, recovered: Op) -> None:
         if self.now & self._bits[host] and recovered.index > self._last_index[host]:
             self.now &= ~self._bits[host]
+            self.stalled &= self.now
             last = self.periods[host][-1]
             last.until, last.latest = max(last.since, recovered.time), max(last.earliest, recovered.latest)
             last.note_delay(recovered.value.longest_ns)

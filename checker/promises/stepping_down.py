@@ -145,7 +145,7 @@ class SteppingDown:
     def _time_doubts(self, hosts: list[str], now: int) -> None:
         for host in [host for host in self._in_doubt if host not in hosts]:
             stretch = self._in_doubt.pop(host)
-            stretch.until, stretch.in_doubt = now, True
+            stretch.until, stretch.in_doubt = now, "a fault that was not verified may have kept it from stepping down"
             if now - stretch.since > self.bound_ns and len(self._long_in_doubt) < SPANS_MAX:
                 self._long_in_doubt.append(stretch)
         for host in hosts:

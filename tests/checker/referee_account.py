@@ -93,7 +93,12 @@ class Account:
         self.case = case
         greatest = list(accumulate((op["time"] for op in case.sorted), max))
         after = list(zip(greatest, case.sorted, case.worlds, strict=True))
-        stops = [time for time, op, world in after if op["f"] == "stopped" and world.phase == "end"]
+        stops = [
+            time
+            for time, op, world in after
+            if op["f"] == "stopped" and op["process"] != "nemesis" and world.phase == "end"
+            if not case.ensemble.are_quorum(voter for voter in case.ensemble.voters if world.runs[voter] is not False)
+        ]
         self.end = min([greatest[-1], *stops])
         runs = [time for time, _, world in after if any(world.runs[voter] for voter in case.ensemble.voters)]
         made = [
@@ -116,12 +121,13 @@ class Account:
         world = self.case.worlds[n]
         majority = world.situation.majority
         if majority is not None:
-            if world.has_converged(majority):
+            awake = majority - self.case.stalled_after(n)
+            if world.has_converged(majority) or (self.has_leader[n] and world.has_converged(awake)):
                 return "led"
             return "excused" if majority & self.case.starved_after(n) else "waiting"
         if self.has_leader[n]:
             return "led"
-        if world.verified.majority is None:
+        if world.verified.majority is None and not world.crashes_cost_the_quorum():
             return "faulted"
         return "excused" if world.faults.under_way else "unobserved"
 
@@ -137,7 +143,8 @@ class Account:
             if op["process"] == "nemesis":
                 counts = op["type"] == "ok" and op["value"]["step"] != "arm"
             else:
-                counts = op["f"] == "stopped" or bool(worlds[n].situation.known - worlds[n - 1].situation.known)
+                stopped = op["f"] == "stopped" and not worlds[n].faults.under_way
+                counts = stopped or bool(worlds[n].situation.known - worlds[n - 1].situation.known)
             members = worlds[n].verified.majority if counts else members
             yield members
 
@@ -147,7 +154,10 @@ class Account:
         for first, over in spans(list(zip(leaderless, self.members(), strict=True))):
             if leaderless[first]:
                 places = range(first, len(worlds) if over is None else over)
-                hosts = {h for n in places for h in worlds[n].situation.majority or worlds[n].verified.majority or ()}
+                voters = self.case.ensemble.voters
+                hosts = {
+                    h for n in places for h in worlds[n].situation.majority or worlds[n].verified.majority or voters
+                }
                 invoked = [
                     self.between(n, n + 1 if n + 1 < len(worlds) else None)
                     for n in places

@@ -68,10 +68,23 @@ class Case:
         """The hosts that are starved after the sorted op at place n."""
         return {period.host for period in self.periods if period.first <= n < period.over}
 
+    def stalled_after(self, n: int) -> set[str]:
+        """Those of them whose period began with a `late_ns` of at least the detection time."""
+        late = {
+            p.host: (self.sorted[p.first].get("value") or {}).get("late_ns")
+            for p in self.periods
+            if p.first <= n < p.over
+        }
+        return {host for host, late_ns in late.items() if late_ns is not None and late_ns >= self.detection}
+
     def is_stall(self, period: Period) -> bool:
+        return period.delay >= self.detection
+
+    @cached_property
+    def detection(self) -> float:
         settings = self.value["settings"]
         default_ms = settings.get("sync_limit", 0) * settings.get("tick_ms", 0) or 1000
-        return period.delay >= self.bound("detection_s", 0, default_ms)
+        return self.bound("detection_s", 0, default_ms)
 
     @cached_property
     def said_by(self) -> dict[str, list[Value]]:

@@ -130,6 +130,7 @@ class Ensemble:
     groups: tuple[frozenset[int], ...]
     weights: dict[int, int]
     followers_report: bool
+    complete_reports: bool
     known: dict[frozenset[int], bool] = field(default_factory=dict)
     """What `is_quorum` found: it is asked of few sets, and often."""
 
@@ -151,6 +152,7 @@ class Ensemble:
             tuple(frozenset(group) & voting for group in groups),
             {sid: weights.get(sid, 1) for sid in voting},
             "convergence" not in (run.get("unjudged") or ()),
+            run.get("complete_reports") is not False,
         )
 
     def is_quorum(self, sids: Iterable[int]) -> bool:
@@ -212,6 +214,7 @@ class Faults(dict[str, Fault]):
         self.possible = NOTHING.union(*(fault.possible for fault in faults.values()))
         self.sure = NOTHING.union(*(fault.sure for fault in faults.values()))
         self.verified = NOTHING.union(*(fault.sure for fault in faults.values() if fault.verified))
+        self.ours = self.verified.union(*(fault.possible for fault in faults.values() if fault.under_way))
         self.under_way = any(fault.under_way for fault in faults.values())
 
 
@@ -305,10 +308,11 @@ class Situation:
 
     def company(self, host: str) -> list[str]:
         """The voters that may talk with a server."""
+        all_report = self.ensemble.followers_report and self.ensemble.complete_reports
         return [
             voter
             for voter in self.ensemble.voters
-            if not (self.is_gone(voter) if self.ensemble.followers_report else self.is_stopped(voter))
+            if not (self.is_gone(voter) if all_report else self.is_stopped(voter))
             if not self.does_not_hear(voter, host) and not self.does_not_hear(host, voter)
         ]
 
@@ -342,6 +346,15 @@ class World:
             and all(follows(self.states[host], self.states[leader], sids[leader]) for host in majority - {leader})
             for leader in majority
         )
+
+    def crashes_cost_the_quorum(self) -> bool:
+        up = self.verified
+        without = Situation(up.ensemble, up.possible, up.sure, up.runs, up.known - self.crashed)
+        with_them, without_them = (
+            any(up.ensemble.are_quorum(one.reached_from(v)) for v in up.ensemble.voters if v in one.fit)
+            for one in (up, without)
+        )
+        return with_them and not without_them
 
     def has_followed_leader(self) -> bool:
         """Whether an established leader has a quorum of voters that follow it, itself included if it may be in
@@ -471,8 +484,8 @@ def remembered(situations: Situations, new: Situation) -> Situation:
 
 
 def crashed_after(last: World, faults: Faults, runs: Runs, known: frozenset[str]) -> frozenset[str]:
-    stopped = {h for h in runs if runs[h] is False and not {("down", h), ("disk", h)} & faults.possible}
-    return frozenset(host for host in last.crashed | stopped if host not in known and ("down", host) not in faults.sure)
+    stopped = {host for host in runs if runs[host] is False and not faults.ours & {("down", host), ("disk", host)}}
+    return frozenset(h for h in last.crashed | stopped if h not in known and ("down", h) not in faults.verified)
 
 
 def next_world(last: World, op: Value, heals: list[Value], situations: Situations) -> World:

@@ -218,6 +218,54 @@ def test_the_error_of_a_clock_acquits_up_to_one_bound(
     assert answer(judged(story, tmp_path)) == expected
 
 
+def test_a_verified_fault_on_one_host_does_not_explain_the_crash_of_the_others(tmp_path: Path) -> None:
+    story = outage(30)
+    story.fault("f1", "clock", [{"clock": ["n3"]}], begin=2, end=32)
+    assert answer(judged(story, tmp_path)) == "valid"
+    story.epochs = dict.fromkeys(EVERYONE, (1, 1))
+    for host in ("n1", "n2"):
+        story.stopped(host, at=4)
+        story.started(host, at=31)
+        story.state(host, at=31.1)
+    assert answer(story.check(tmp_path)) == "crashed"
+
+
+@pytest.mark.parametrize("outcome", ["ok", "info"])
+def test_a_kill_that_nobody_verified_explains_nothing(outcome: str, tmp_path: Path) -> None:
+    story = outage(30)
+    story.epochs = dict.fromkeys(EVERYONE, (1, 1))
+    step(story, "f1", "start", [{"down": list(EVERYONE)}], 3.1, outcome)
+    step(story, "f1", "stop", [], 31, "ok")
+    for host in EVERYONE:
+        story.stopped(host, at=3.15)
+        story.started(host, at=31.05)
+        story.state(host, at=31.2)
+    assert answer(judged(story, tmp_path)) == "crashed"
+
+
+@pytest.mark.parametrize(("elected_at", "expected"), [(4, "valid"), (20, "starved")])
+def test_a_stalled_leader_that_the_others_replace_costs_no_verdict(
+    elected_at: float, expected: str, tmp_path: Path
+) -> None:
+    story = led()
+    story.elect("n2", epoch=2, at=2)
+    starve(story, "n2", BEGIN_S, 20)
+    for host in ("n1", "n3"):
+        story.state(host, at=3.3)
+    story.elect("n3", epoch=3, at=elected_at, voters="n1 n3")
+    story.follow("n2", "n3", 3, at=24.2)
+    assert answer(judged(story, tmp_path, epoch=3)) == expected
+
+
+def test_the_account_goes_on_at_the_end_while_a_quorum_runs(tmp_path: Path) -> None:
+    story = led()
+    story.phase("end", at=2)
+    story.stopped("n3", at=3)
+    story.stopped("n2", at=13)
+    story.end(at=60)
+    assert story.check(tmp_path).longest.leaderless_s == 10
+
+
 # ---- booting ---------------------------------------------------------------------------------------------------------
 
 
@@ -351,6 +399,16 @@ def test_a_leader_may_step_down_without_a_line(role: str, at: float, expected: s
     story = isolated(10, None, complete_reports=False)
     story.tell("n2", "info", "status", {"role": role}, at=at)
     assert answer(judged(story, tmp_path, epoch=3)) == expected
+
+
+@pytest.mark.parametrize(("complete", "accused"), [(True, True), (False, False)])
+def test_a_follower_that_is_silent_since_its_start_accuses_no_leader_if_reports_may_be_missing(
+    complete: bool, accused: bool, tmp_path: Path
+) -> None:
+    story = led(complete_reports=complete)
+    rebooted(story, ("n1", "n2"), 10)
+    story.end(at=14)
+    assert ("stepping-down" in story.check(tmp_path).broken) is accused
 
 
 # ---- one record, and what is not claimed -----------------------------------------------------------------------------
