@@ -122,7 +122,7 @@ def _held(results: Mapping[str, Result]) -> list[str]:
     if results["unique-leader"].judged:
         shown.append(f"{counted(results['unique-leader'].stats['epochs'], 'epoch')} had one leader each")
     if results["convergence"].judged:
-        shown.append(f"every healthy majority had a leader within {results['convergence'].stats['bound_s']} s")
+        shown.append(f"no healthy majority waited more than {results['convergence'].stats['bound_s']} s for a leader")
     if results["durability"].judged:
         shown.append(f"none of {counted(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
     return shown

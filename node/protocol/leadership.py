@@ -139,6 +139,10 @@ class ProspectiveLeader(Transactions):
         leading = self.leading = Leading(self.now, self.now + self.init_limit, own)
         self.set_timer("leader", self.now + self.tick // 2)
         self.hear_accepted_epoch(leading, self.sid, max(self.accepted_epoch, self.highest_accepted))
+        self.admit_waiting_learners(leading)
+
+    def admit_waiting_learners(self, leading: Leading) -> None:
+        # Any of them may end the leadership.  Inside `lead`, mypyc would assume that `self.leading` is still set.
         for conn, pending in list(self.pending.items()):
             if pending.held is not None and self.leading is leading:
                 self.on_learner(leading, conn, pending.held)

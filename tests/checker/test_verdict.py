@@ -43,8 +43,8 @@ def test_invalid_beats_unknown_beats_valid(verdicts: tuple[Valid, ...]) -> None:
 
 def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
     assert good().check(tmp_path).summary == (
-        "Valid: 2 epochs had one leader each, every healthy majority had a leader within 3.2 s, and none of 4 "
-        "acknowledged values was lost, under 2 verified faults of 2 kinds. "
+        "Valid: 2 epochs had one leader each, no healthy majority waited more than 3.2 s for a leader, and none "
+        "of 4 acknowledged values was lost, under 2 verified faults of 2 kinds. "
         "Longest time without a leader: 0.63 s; longest judged wait: 0.63 s."
     )
 

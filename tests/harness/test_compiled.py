@@ -64,6 +64,20 @@ def test_compiled_servers_give_the_histories_of_the_sources_byte_for_byte(
         assert theirs == ours
 
 
+def failures_of(folder: Path) -> list[str]:
+    from harness.simulator.branching import RunRecipe
+    from harness.simulator.source_run import given
+
+    run = given(folder)
+    assert run.seed is not None
+    return list(RunRecipe(run.seed, run.servers, run.schedule, "", run.settings, run.knobs).run().failures)
+
+
+def test_a_compiled_server_survives_a_leadership_that_ends_as_it_begins(workers: ProcessPoolExecutor) -> None:
+    """mypyc took an attribute for still set because the same function had set it.  A guided search found this run."""
+    assert workers.submit(failures_of, Path(__file__).parent / "leadership_ends_at_once").result(DEADLINE_S) == []
+
+
 def test_the_whole_core_is_compiled_but_for_what_no_step_of_it_runs() -> None:
     core = {f"node.protocol.{module.name}" for module in pkgutil.iter_modules(protocol.__path__)}
     assert core - set(compiled.MODULES) == {"node.protocol.describe", "node.protocol.states"}
