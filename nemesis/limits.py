@@ -106,7 +106,7 @@ def within(schedule: Schedule, limits: Limits, servers: Sequence[str]) -> tuple[
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
         parts = [_stretch(part, schedule, view) for part in KINDS[fault.kind].parts(fault, len(servers))]
-        why = next(filter(None, (_refused(part, [*kept, *parts], limits) for part in parts)), "")
+        why = next(filter(None, (_refused(part, [*kept, *parts], limits, len(view.servers)) for part in parts)), "")
         if why:
             refused[fault.id] = why
         else:
@@ -120,14 +120,14 @@ def _stretch(part: Fault, schedule: Schedule, view: View) -> _LimitedPart:
     return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.effects)
 
 
-def _refused(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits) -> str:
+def _refused(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, servers: int) -> str:
     """Why this part cannot keep to the limits.  Two faults of "the leader" may hit two servers, so each counts."""
     if not part.hosts:
         return "there is nobody else whom it could hit"
     if why := limits.refuse(part.hosts, part.effects):
         return why
     beside = [one for one in others if one.begin_s < part.end_s and part.begin_s < one.end_s]
-    count = sum(len(broken(one.effects)) for one in beside)
+    count = min(servers, sum(len(broken(one.effects)) for one in beside))
     if limits.max_down is None or not broken(part.effects) or count <= limits.max_down:
         return ""
     return f"with the faults beside it, {count} servers might be broken at the same time"

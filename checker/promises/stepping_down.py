@@ -109,7 +109,8 @@ class SteppingDown:
     def _look(self, op: Op) -> None:
         """Begins and ends the losses."""
         world = self.world
-        alone = [host for host in world.leading if not world.may_have_quorum(host)]
+        shutting_down = world.conditions.phase == "end" and world.situation.crashed != 0  # that tests nothing
+        alone = [host for host in world.leading if not (shutting_down or world.may_have_quorum(host))]
         lost = [host for host in alone if world.fit(host)]
         for host in list(self.lost):
             if host not in lost or world.overtakes_a_stop(op, self.lost[host].since):

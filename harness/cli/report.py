@@ -68,8 +68,8 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
         ) from None
     except OSError as error:
         raise UsageError(
-            f"the report cannot be written: {error.strerror}",
-            where=str(out or report_path(path)),
+            f"the report cannot be written: {error.strerror or error}",
+            where=str(out or ("standard output" if form == "md" else report_path(path))),
             remedy="Choose another place with --out.",
         ) from None
     click.echo(json.dumps({"report": str(written), "valid": verdict.valid}) if as_json else str(written))

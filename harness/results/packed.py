@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import importlib.util
 import os
+import re
 import shutil
 import stat
 import zipfile
@@ -61,7 +62,8 @@ def pack(run: Path, out: Path | None = None) -> Path:
 
 def name_of(folder: Path) -> str:
     """What the archive of a run's folder is called: its time, and the name of the run."""
-    return f"{folder.name}-{folder.parent.name}{files.PACKED}"
+    unpacked = re.fullmatch(r"\d{8}T\d{6}Z(-\d+)?-\D.*", folder.name)  # it has both already
+    return f"{folder.name}{'' if unpacked else f'-{folder.parent.name}'}{files.PACKED}"
 
 
 def folder_of(path: Path) -> Path:

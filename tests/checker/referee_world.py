@@ -387,6 +387,8 @@ class World:
 
     def lead_without_quorum(self) -> set[str]:
         """The established leaders without a quorum, fit or not."""
+        if self.phase == "end" and self.crashed.intersection(self.situation.ensemble.voters):
+            return set()
         return {host for host in self.situation.without_quorum if self.is_established(host)}
 
 

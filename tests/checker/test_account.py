@@ -344,6 +344,17 @@ def test_a_leader_without_a_quorum_has_the_same_excuses(
     assert answer(judged(story, tmp_path, epoch=3)) == expected
 
 
+@pytest.mark.parametrize("leads_s", [1, 10])
+def test_our_own_shutdown_neither_tests_nor_accuses_a_leader(leads_s: float, tmp_path: Path) -> None:
+    story = led()
+    story.phase("end", at=2)
+    for host in ("n1", "n2"):
+        story.stopped(host, at=3)
+    story.state("n3", at=3 + leads_s)
+    story.end(at=20)
+    assert story.check(tmp_path).results[8].status == "not tested"
+
+
 def test_a_heal_that_fails_does_not_start_the_leaders_clock_again(tmp_path: Path) -> None:
     story = isolated(30, 3)
     step(story, "f1", "stop", [], 4.5, "fail")

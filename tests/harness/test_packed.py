@@ -140,3 +140,8 @@ def test_a_hostile_archive_is_refused_in_one_sentence_and_leaves_nothing(
     assert says in error
     assert error.count("\n") == 1
     assert sorted(tmp_path.rglob("*")) == before
+
+
+def test_a_run_that_was_unpacked_keeps_the_name_of_its_pack() -> None:
+    for folder in ("results/toy/20261226T143522Z", "downloads/20261226T143522Z-toy"):
+        assert packed.name_of(Path(folder)) == "20261226T143522Z-toy.zip"
