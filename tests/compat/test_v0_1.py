@@ -121,7 +121,9 @@ def test_every_history_gets_the_verdict_that_0_1_gave_it_by_the_same_ops(results
         assert violations(now) >= violations(then), run
         for name in then["results"].keys() & now["results"].keys():
             verdicts = [verdict["results"][name] for verdict in (then, now)]
-            assert verdicts[0]["valid"] == verdicts[1]["valid"], f"{run}: {name}"
+            # 0.1 called a promise valid that was never put to the test.
+            valid = verdicts[1]["valid"] if verdicts[1]["tested"] or name == "convergence" else True
+            assert verdicts[0]["valid"] == valid, f"{run}: {name}"
             assert verdicts[0]["judged"] == verdicts[1]["judged"], f"{run}: {name}"
         valids.add(then["valid"])
     assert valids == {True, False}
@@ -188,7 +190,8 @@ def test_a_simulated_run_of_0_1_is_run_again_from_its_folder(results: Path, tmp_
         assert again["seed"] == then["run"]["seed"]
         now = read(Path(again["run"]) / "results.json")
         # The history has ops that 0.1 did not write (`stored`), so that the others have other indexes.
-        assert {time for time, _ in violations(now)} == {time for time, _ in violations(then)}, run
+        # What they show of a disk can prove more violations.
+        assert {time for time, _ in violations(now)} >= {time for time, _ in violations(then)}, run
         assert now["counts"] == then["counts"], run
 
 
