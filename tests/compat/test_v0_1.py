@@ -91,12 +91,12 @@ def code_of(verdict: dict[str, Any]) -> int:
 def violations(verdict: dict[str, Any]) -> set[tuple[int, tuple[int, ...]]]:
     """Times and ops, of the promises that 0.1 had.
 
-    0.1 ended one of liveness with the first op after its bound; it now ends with what ended it.
+    One of liveness is compared by its time: it now begins and ends with other ops than in 0.1.
     """
     found = set()
     for name, result in verdict["results"].items():
         for violation in result["violations"] if name not in ("votes", "stored") else ():
-            ops = violation["ops"][:-1] if name in ("convergence", "stepping-down") else violation["ops"]
+            ops = () if name in ("convergence", "stepping-down") else violation["ops"]
             found.add((violation["time"], tuple(ops)))
     return found
 
