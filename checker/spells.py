@@ -92,7 +92,7 @@ class Spells:
         """
         leading: list[tuple[str, Spell]] = []
         following: dict[str, list[Spell]] = {}
-        for host in members:
+        for host in sorted(members):  # of ops with equal times, the same one is named in every process
             heard, serves = self._heard[host], False
             following[host] = follows = []
             first = bisect_left(heard, since - self._blur, 1) - 1
