@@ -93,7 +93,7 @@ seeds: $(STAMP) compiled
 search: $(STAMP) compiled
 	$(VENV)/bin/python -m tests.benchmarks.search_trials
 	$(VENV)/bin/python -m tests.benchmarks.search_results
-	$(VENV)/bin/python -m harness.shrink.catalogue > docs/bugs.md
+	$(VENV)/bin/python -m onethrone.harness.shrink.catalogue > docs/bugs.md
 
 CASES ?= 400000
 
@@ -118,7 +118,7 @@ failover: $(STAMP) host-packages test-packages
 compiled: $(STAMP)
 	@tools/require cc:gcc /usr/include/stdio.h:libc6-dev
 	@$(VENV)/bin/python -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")' 2>/dev/null || tools/require -f python3-dev
-	@$(VENV)/bin/python -m harness.simulator.compiled
+	@$(VENV)/bin/python -m onethrone.harness.simulator.compiled
 
 $(STAMP): requirements.lock pyproject.toml tools/require
 	@tools/require $(PYTHON):python3

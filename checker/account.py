@@ -30,12 +30,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from checker.availability import Availability
-from checker.excuses import Excuse, Wait, waits
-from checker.history import Op
-from checker.promises.base import Reason, seconds
-from checker.servers import FOR_EVER
-from checker.vocabulary import Stopped
+from onethrone.checker.availability import Availability
+from onethrone.checker.excuses import Excuse, Wait, waits
+from onethrone.checker.history import Op
+from onethrone.checker.promises.base import Reason, seconds
+from onethrone.checker.servers import FOR_EVER
+from onethrone.checker.vocabulary import Stopped
 
 LED: Final = "led"
 WAITING: Final = "waiting"

@@ -25,13 +25,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Any
 
-from checker.conditions import Conditions
-from checker.effects import Atom
-from checker.electorate import Electorate
-from checker.history import Op, Process
-from checker.servers import FOR_EVER, Servers, Serves, agree
-from checker.spells import Spells
-from checker.vocabulary import OnDisk, RunOp, State
+from onethrone.checker.conditions import Conditions
+from onethrone.checker.effects import Atom
+from onethrone.checker.electorate import Electorate
+from onethrone.checker.history import Op, Process
+from onethrone.checker.servers import FOR_EVER, Servers, Serves, agree
+from onethrone.checker.spells import Spells
+from onethrone.checker.vocabulary import OnDisk, RunOp, State
 
 
 class _HeardUntil:

@@ -33,10 +33,21 @@ from __future__ import annotations
 
 from typing import Any
 
-from checker.excuses import Starvation
-from checker.history import Op
-from checker.servers import FOR_EVER
-from checker.vocabulary import End, FaultOp, GroupOp, Healed, Phase, Recovered, RunOp, Started, Starved, Stopped
+from onethrone.checker.excuses import Starvation
+from onethrone.checker.history import Op
+from onethrone.checker.servers import FOR_EVER
+from onethrone.checker.vocabulary import (
+    End,
+    FaultOp,
+    GroupOp,
+    Healed,
+    Phase,
+    Recovered,
+    RunOp,
+    Started,
+    Starved,
+    Stopped,
+)
 
 STOPS_MAX = 100
 """Maximum number of stops that are kept of those that no fault explains."""

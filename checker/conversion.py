@@ -2,7 +2,7 @@
 
 `typed(op, run)` refuses a value that makes no sense, so no promise meets half a value:
 
->>> from checker.vocabulary import EnsembleSettings
+>>> from onethrone.checker.vocabulary import EnsembleSettings
 >>> run = RunOp(ensemble={"n1": ServerEntry(1)}, settings=EnsembleSettings(2000, 10, 5))
 >>> op = Op(4, 10**9, "n1", "info", "state", {"sid": 1, "role": "LOOKING"})
 >>> typed(op, run), op.value.role
@@ -19,10 +19,10 @@ from typing import Any
 
 import msgspec
 
-from checker import names
-from checker.effects import EffectProblem
-from checker.history import Op, Process
-from checker.vocabulary import (
+from onethrone.checker import names
+from onethrone.checker.effects import EffectProblem
+from onethrone.checker.history import Op, Process
+from onethrone.checker.vocabulary import (
     BOUND_MAX_S,
     FOR_REPORTS,
     NO_HOSTS,

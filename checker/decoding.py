@@ -16,9 +16,9 @@ from typing import Any, Generic, Literal, TypeVar
 
 import msgspec
 
-from checker.history import Op, Process
-from checker.history.op import decode_lines
-from checker.vocabulary import NO_HOSTS, OnDisk, RunOp, State
+from onethrone.checker.history import Op, Process
+from onethrone.checker.history.op import decode_lines
+from onethrone.checker.vocabulary import NO_HOSTS, OnDisk, RunOp, State
 
 REPORT_BYTES = 170
 """Mean length of a line above which reports outweigh the rest.  A client's op has 110 bytes, a state 300 to 700."""

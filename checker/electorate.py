@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from checker.conditions import Conditions
-from checker.vocabulary import RunOp
+from onethrone.checker.conditions import Conditions
+from onethrone.checker.vocabulary import RunOp
 
 REMEMBERED_MAX = 1000
 """Maximum number of entries in each memo table."""

@@ -28,10 +28,10 @@ from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from checker.counted import counted
-from checker.history import Op
-from checker.promises.base import seconds
-from checker.servers import FOR_EVER
+from onethrone.checker.history import Op
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.base import seconds
+from onethrone.checker.servers import FOR_EVER
 
 RECOVERY_NS = 1_000_000_000
 """A host reports `recovered` once it has been in time for this long."""
@@ -204,7 +204,7 @@ class Starvation:
             total_ns = sum(max(0, min(period.until, now) - period.since) for period in periods)
             longest_ns = max(period.delay_ns or 0 for period in periods)
             late = f"; late by up to {seconds(longest_ns)} s" if longest_ns else ""
-            often = "once" if len(periods) == 1 else counted(len(periods), "time")
+            often = "once" if len(periods) == 1 else plural(len(periods), "time")
             notes.append(
                 f"{host} was starved of the processor for {seconds(total_ns)} s ({often}{late}); that time is not held "
                 "against its server"

@@ -18,8 +18,8 @@ from typing import Any
 
 import msgspec
 
-from checker.names import ORDER
-from checker.promises.base import VIOLATIONS_MAX, Reason, Result, Valid, unreported
+from onethrone.checker.names import ORDER
+from onethrone.checker.promises.base import VIOLATIONS_MAX, Reason, Result, Valid, unreported
 
 NAMED_MAX = 5
 """Maximum number of groups that a reason names."""

@@ -18,10 +18,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from checker.availability import Availability
-from checker.history import Op, Process
-from checker.promises.base import EVERY_STATE, OF_LEADERS, OF_MEMORY, OF_THE_WORLD, OfReports, Promise, of_reports
-from checker.vocabulary import EVERY, Granted, Started, State, Stopped
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.base import (
+    EVERY_STATE,
+    OF_LEADERS,
+    OF_MEMORY,
+    OF_THE_WORLD,
+    OfReports,
+    Promise,
+    of_reports,
+)
+from onethrone.checker.vocabulary import EVERY, Granted, Started, State, Stopped
 
 Feed = Callable[[Op], None]
 

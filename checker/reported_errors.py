@@ -16,8 +16,8 @@ import re
 
 import msgspec
 
-from checker.counted import counted
-from checker.history.op import Op
+from onethrone.checker.history.op import Op
+from onethrone.checker.plural import plural
 
 KINDS_MAX = 1000
 """Maximum number of signatures that are told apart; the others count as one."""
@@ -56,9 +56,9 @@ def in_words(count: int, signature: str) -> str:
     """
     noun = _NOUN.match(signature)
     if noun is None or ":" in signature:
-        return f'{counted(count, "time")} "{signature}"'
+        return f'{plural(count, "time")} "{signature}"'
     ending = "es" if noun[0].endswith(("s", "x", "ch", "sh")) else "s"
-    return counted(count, signature, f"{noun[0]}{ending}{signature[noun.end() :]}")
+    return plural(count, signature, f"{noun[0]}{ending}{signature[noun.end() :]}")
 
 
 class ReportedErrors:
@@ -93,6 +93,6 @@ class ReportedErrors:
             return ""
         named = [one.words for one in found[:NAMED_MAX]]
         if len(found) > NAMED_MAX:
-            named.append(f"{counted(len(found) - NAMED_MAX, 'more kind')} of errors")
+            named.append(f"{plural(len(found) - NAMED_MAX, 'more kind')} of errors")
         first = ", ".join(named[:-1])
         return f"The servers themselves reported {first}{' and ' if first else ''}{named[-1]}."

@@ -17,27 +17,27 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from checker import vacuity
-from checker.availability import Availability
-from checker.conversion import UsualReports, check_unknown, typed
-from checker.electorate import Electorate
-from checker.history import Op, Ordered
-from checker.judging import Judging
-from checker.promises.base import Promise
-from checker.promises.convergence import Convergence
-from checker.promises.durability import Durability
-from checker.promises.epochs import Epochs
-from checker.promises.evidence import Evidence
-from checker.promises.leader_history import LeaderHistory
-from checker.promises.partial_connectivity import PartialConnectivity
-from checker.promises.stepping_down import SteppingDown
-from checker.promises.stored import StoredAsReported
-from checker.promises.unique_leader import UniqueLeader
-from checker.promises.votes import Votes
-from checker.reported_errors import ReportedErrors
-from checker.servers import FOR_EVER
-from checker.silence import Silence
-from checker.vocabulary import End, GroupOp, OnDisk, Phase, RunOp, State, ValueProblem
+from onethrone.checker import vacuity
+from onethrone.checker.availability import Availability
+from onethrone.checker.conversion import UsualReports, check_unknown, typed
+from onethrone.checker.electorate import Electorate
+from onethrone.checker.history import Op, Ordered
+from onethrone.checker.judging import Judging
+from onethrone.checker.promises.base import Promise
+from onethrone.checker.promises.convergence import Convergence
+from onethrone.checker.promises.durability import Durability
+from onethrone.checker.promises.epochs import Epochs
+from onethrone.checker.promises.evidence import Evidence
+from onethrone.checker.promises.leader_history import LeaderHistory
+from onethrone.checker.promises.partial_connectivity import PartialConnectivity
+from onethrone.checker.promises.stepping_down import SteppingDown
+from onethrone.checker.promises.stored import StoredAsReported
+from onethrone.checker.promises.unique_leader import UniqueLeader
+from onethrone.checker.promises.votes import Votes
+from onethrone.checker.reported_errors import ReportedErrors
+from onethrone.checker.servers import FOR_EVER
+from onethrone.checker.silence import Silence
+from onethrone.checker.vocabulary import End, GroupOp, OnDisk, Phase, RunOp, State, ValueProblem
 
 PROMISES: tuple[Callable[[Availability], Promise], ...] = (
     UniqueLeader,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from checker.vocabulary import RunOp, State
+from onethrone.checker.vocabulary import RunOp, State
 
 FOR_EVER: Final = (1 << 62) - 1
 """The greatest number that compiled code keeps in a machine word."""

@@ -10,7 +10,7 @@ when partition f1 ended, TCP had backed off: its next tries were up to 17.7 s aw
 
 from __future__ import annotations
 
-from checker.history.op import Op
+from onethrone.checker.history.op import Op
 
 NOTES_MAX = 20
 PORTS_MAX = 10

@@ -15,8 +15,8 @@ import operator
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 
-from checker.history import Op
-from checker.servers import FOR_EVER, Serves, agree
+from onethrone.checker.history import Op
+from onethrone.checker.servers import FOR_EVER, Serves, agree
 
 SPELLS_MAX = 200
 """Maximum number of spells that are kept of a server.  Nothing is judged of the time of those before."""

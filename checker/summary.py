@@ -7,13 +7,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from checker.availability import Availability
-from checker.counted import counted
-from checker.history import History
-from checker.names import LIVENESS, ORDER, REPORTED
-from checker.promises.base import Reason, Result, Valid, seconds
-from checker.vacuity import Happened
-from checker.vocabulary import FOR_REPORTS, Bound
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import History
+from onethrone.checker.names import LIVENESS, ORDER, REPORTED
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.base import Reason, Result, Valid, seconds
+from onethrone.checker.vacuity import Happened
+from onethrone.checker.vocabulary import FOR_REPORTS, Bound
 
 LABELS = {"longest_without_leader_s": "longest wait", "longest_leaderless_s": "longest without a leader"}
 """The figures of `convergence` whose keys do not say what they are.  The first key is older than the second."""
@@ -68,7 +68,7 @@ def summarize(
     if valid is False:
         head = _invalid([result for result in results.values() if result.judged and result.valid is False])
     elif valid == "unknown":
-        more = f" (and {counted(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
+        more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
         head = _whole(f"Unknown: {reasons[0].message}{more}.")
     else:
         head = _valid("What it claims held" if seen else "Valid", _held(results), unjudged, happened)
@@ -96,8 +96,8 @@ def _whole(sentence: str) -> Summary:
 
 
 def _valid(label: str, held: Sequence[str], unjudged: Sequence[str], happened: Happened) -> Summary:
-    faults = counted(sum(happened.verified.values()), "verified fault")
-    under = f"under {faults} of {counted(len(happened.verified), 'kind')}{_unjudged(unjudged)}."
+    faults = plural(sum(happened.verified.values()), "verified fault")
+    under = f"under {faults} of {plural(len(happened.verified), 'kind')}{_unjudged(unjudged)}."
     text = f"{label}: {_listed(held) or 'no claimed promise was broken'}, {under}"
     if len(held) < 3:
         return _whole(text)
@@ -120,11 +120,11 @@ def _held(results: Mapping[str, Result]) -> list[str]:
     """What was shown to hold; a promise that was not judged is not claimed."""
     shown = []
     if results["unique-leader"].judged:
-        shown.append(f"{counted(results['unique-leader'].stats['epochs'], 'epoch')} had one leader each")
+        shown.append(f"{plural(results['unique-leader'].stats['epochs'], 'epoch')} had one leader each")
     if results["convergence"].judged:
         shown.append(f"no healthy majority waited more than {results['convergence'].stats['bound_s']} s for a leader")
     if results["durability"].judged:
-        shown.append(f"none of {counted(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
+        shown.append(f"none of {plural(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
     return shown
 
 
@@ -159,5 +159,5 @@ def notes(history: History, world: Availability, unknown_f: Mapping[str, int]) -
     found += world.conditions.starvation.notes(world.now)
     for f, count in unknown_f.items():
         if f not in FOR_REPORTS:
-            found.append(f"{counted(count, 'op')} with f {f!r}, which no checker knows")
+            found.append(f"{plural(count, 'op')} with f {f!r}, which no checker knows")
     return found

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from checker.promises.base import Result
-from checker.vocabulary import RunOp
+from onethrone.checker.promises.base import Result
+from onethrone.checker.vocabulary import RunOp
 
 
 def of(run: RunOp) -> dict[str, str]:

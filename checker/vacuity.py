@@ -36,13 +36,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from checker.availability import Availability
-from checker.counted import counted
-from checker.history import History, Op, Process
-from checker.names import LIVENESS
-from checker.promises.base import Reason, Result, Violation, withdrawn
-from checker.servers import FOR_EVER
-from checker.vocabulary import BOUND_MAX_S, End, FaultOp, RunOp
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import History, Op, Process
+from onethrone.checker.names import LIVENESS
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.base import Reason, Result, Violation, withdrawn
+from onethrone.checker.servers import FOR_EVER
+from onethrone.checker.vocabulary import BOUND_MAX_S, End, FaultOp, RunOp
 
 IN_FLIGHT_S = 30
 """Where the run does not say how long it waits for a host: reports older than this had arrived when it was cut off."""
@@ -130,7 +130,7 @@ def missing(
     `lines` are missing from the history; `late` are the ops that could not be ordered, and whose they are; `unreadable`
     is the number of each host's lines that could not be used.
     """
-    holes = {host: f"{counted(count, 'line')} of {host} could not be used" for host, count in unreadable.items()}
+    holes = {host: f"{plural(count, 'line')} of {host} could not be used" for host, count in unreadable.items()}
     reasons = []
     if end is None:
         reasons.append(
@@ -145,11 +145,11 @@ def missing(
             if stream is None or stream.sent is None or stream.received is None:
                 holes[host] = f"nobody knows how many events {host} sent"
             elif stream.sent not in (stream.received, stream.received + unreadable.get(host, 0)):
-                holes[host] = f"{host} sent {counted(stream.sent, 'event')} and {stream.received} arrived"
+                holes[host] = f"{host} sent {plural(stream.sent, 'event')} and {stream.received} arrived"
     by_host = {host: Reason("events-missing", why, (host,)) for host, why in holes.items()}
     reasons += by_host.values()
     if lines:
-        message = f"{counted(lines, 'line')} {'is' if lines == 1 else 'are'} missing from the history"
+        message = f"{plural(lines, 'line')} {'is' if lines == 1 else 'are'} missing from the history"
         reasons.append(Reason("lines-missing", message))
     if late:
         reasons.append(Reason("late-ops", f"ops came too late, or out of their host's own order: {list(late)[:10]}"))

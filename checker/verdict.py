@@ -13,19 +13,19 @@ from typing import Any
 
 import msgspec
 
-from checker import groups, summary, systems, vacuity, witnesses
-from checker.account import Suspect
-from checker.decoding import Decoding
-from checker.groups import combine
-from checker.history import History, HistoryError, Op, read
-from checker.names import PromiseNames
-from checker.promises.base import Reason, Result, Valid, Violation, seconds
-from checker.promises.convergence import Convergence
-from checker.promises.stepping_down import SteppingDown
-from checker.reported_errors import ReportedError
-from checker.routing import Routing
-from checker.summary import Longest
-from checker.vocabulary import ValueProblem
+from onethrone.checker import groups, summary, systems, vacuity, witnesses
+from onethrone.checker.account import Suspect
+from onethrone.checker.decoding import Decoding
+from onethrone.checker.groups import combine
+from onethrone.checker.history import History, HistoryError, Op, read
+from onethrone.checker.names import PromiseNames
+from onethrone.checker.promises.base import Reason, Result, Valid, Violation, seconds
+from onethrone.checker.promises.convergence import Convergence
+from onethrone.checker.promises.stepping_down import SteppingDown
+from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.routing import Routing
+from onethrone.checker.summary import Longest
+from onethrone.checker.vocabulary import ValueProblem
 
 
 class Verdict(msgspec.Struct, omit_defaults=True):

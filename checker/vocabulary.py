@@ -10,8 +10,8 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from checker.effects import Effects
-from checker.quorums import Quorum
+from onethrone.checker.effects import Effects
+from onethrone.checker.quorums import Quorum
 
 SCHEMA = 1
 

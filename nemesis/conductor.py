@@ -39,7 +39,7 @@ where a host does not answer, the fault may have begun whenever it was armed, an
 
 Example: the only host of a kill answers, and the fault is in force:
 
-    >>> from nemesis.schedule import Schedule
+    >>> from onethrone.nemesis.schedule import Schedule
     >>> kill = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="leader")
     >>> conductor = Conductor(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (kill,)))
     >>> [due.at_s for due in conductor.timeline()]
@@ -59,11 +59,11 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from nemesis.faults import Fault, Resolved, resolve
-from nemesis.limits import NO_LIMITS, Limits, broken
-from nemesis.schedule import Schedule
-from nemesis.targets import REPORTER, View, pick, rng_of
-from nemesis.wording import listed
+from onethrone.nemesis.faults import Fault, Resolved, resolve
+from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import REPORTER, View, pick, rng_of
+from onethrone.nemesis.wording import listed
 
 UNDO_TRIES, UNDO_AGAIN_S = 3, 2.0
 """Maximum number of times that a stop is sent, and seconds between them."""

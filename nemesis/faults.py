@@ -39,34 +39,34 @@ from typing import Any
 
 import msgspec
 
-from nemesis import grudges, targets
-from nemesis.kinds.base import Effects, Fault, FaultError, Kind, Order, Param, When
-from nemesis.kinds.clock import BentClock
-from nemesis.kinds.cold_start import ColdStart
-from nemesis.kinds.corrupt import Corrupt
-from nemesis.kinds.delay import Delay
-from nemesis.kinds.disk_failing import DiskFailing
-from nemesis.kinds.disk_full import DiskFull
-from nemesis.kinds.disk_lying import DiskLying
-from nemesis.kinds.disk_slow import DiskSlow
-from nemesis.kinds.duplicate import Duplicate
-from nemesis.kinds.flap import Flap
-from nemesis.kinds.freeze import Freeze
-from nemesis.kinds.hold import Hold
-from nemesis.kinds.host_clock import HostClockShifted
-from nemesis.kinds.host_kill import HostKill
-from nemesis.kinds.kill import Kill
-from nemesis.kinds.loss import PacketLoss
-from nemesis.kinds.partition import Partition
-from nemesis.kinds.pause import Pause
-from nemesis.kinds.power_cut import PowerCut
-from nemesis.kinds.rate import Rate
-from nemesis.kinds.reorder import Reorder
-from nemesis.kinds.rolling_restart import RollingRestart
-from nemesis.kinds.slow import Slow
-from nemesis.kinds.step_down import LeaderStepsDown
-from nemesis.kinds.stop import Stop
-from nemesis.targets import View
+from onethrone.nemesis import grudges, targets
+from onethrone.nemesis.kinds.base import Effects, Fault, FaultError, Kind, Order, Param, When
+from onethrone.nemesis.kinds.clock import BentClock
+from onethrone.nemesis.kinds.cold_start import ColdStart
+from onethrone.nemesis.kinds.corrupt import Corrupt
+from onethrone.nemesis.kinds.delay import Delay
+from onethrone.nemesis.kinds.disk_failing import DiskFailing
+from onethrone.nemesis.kinds.disk_full import DiskFull
+from onethrone.nemesis.kinds.disk_lying import DiskLying
+from onethrone.nemesis.kinds.disk_slow import DiskSlow
+from onethrone.nemesis.kinds.duplicate import Duplicate
+from onethrone.nemesis.kinds.flap import Flap
+from onethrone.nemesis.kinds.freeze import Freeze
+from onethrone.nemesis.kinds.hold import Hold
+from onethrone.nemesis.kinds.host_clock import HostClockShifted
+from onethrone.nemesis.kinds.host_kill import HostKill
+from onethrone.nemesis.kinds.kill import Kill
+from onethrone.nemesis.kinds.loss import PacketLoss
+from onethrone.nemesis.kinds.partition import Partition
+from onethrone.nemesis.kinds.pause import Pause
+from onethrone.nemesis.kinds.power_cut import PowerCut
+from onethrone.nemesis.kinds.rate import Rate
+from onethrone.nemesis.kinds.reorder import Reorder
+from onethrone.nemesis.kinds.rolling_restart import RollingRestart
+from onethrone.nemesis.kinds.slow import Slow
+from onethrone.nemesis.kinds.step_down import LeaderStepsDown
+from onethrone.nemesis.kinds.stop import Stop
+from onethrone.nemesis.targets import View
 
 __all__ = [
     "KINDS",
@@ -266,7 +266,7 @@ def catalogue() -> str:
     lines = [
         "# Faults",
         "",
-        "Made from the code by `python -m nemesis.faults > docs/faults.md`; do not edit.",
+        "Made from the code by `python -m onethrone.nemesis.faults > docs/faults.md`; do not edit.",
         "[Writing a fault](writing-a-fault.md) says how to add a kind.",
         "",
         "## Kinds",

@@ -30,11 +30,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from nemesis.faults import KINDS, Fault, resolve
-from nemesis.kinds.base import Effects
-from nemesis.schedule import Schedule
-from nemesis.targets import View
-from nemesis.wording import listed
+from onethrone.nemesis.faults import KINDS, Fault, resolve
+from onethrone.nemesis.kinds.base import Effects
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import View
+from onethrone.nemesis.wording import listed
 
 
 class Limits(msgspec.Struct, frozen=True):

@@ -38,7 +38,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from nemesis.faults import KINDS, Fault, FaultError, check
+from onethrone.nemesis.faults import KINDS, Fault, FaultError, check
 
 SCHEMA = 2
 _NAMES_OF_SCHEMA_1 = {"core_at_s": "majority_at_s", "all_at_s": "everyone_at_s"}

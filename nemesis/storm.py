@@ -38,10 +38,10 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from nemesis.faults import KINDS, usual
-from nemesis.kinds.base import Card, Fault, Params, When, log_uniform
-from nemesis.schedule import Schedule, ScheduleError, TooShort
-from nemesis.targets import REPORTER
+from onethrone.nemesis.faults import KINDS, usual
+from onethrone.nemesis.kinds.base import Card, Fault, Params, When, log_uniform
+from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
+from onethrone.nemesis.targets import REPORTER
 
 NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, ASKING = "nft", "tbf", "frames", "faketime", "netem", "mount", "asking"
 FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER, DUP = "freeze", "power", "host-clock", "device-mapper", "dup"

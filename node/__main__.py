@@ -7,12 +7,12 @@ import os
 import sys
 from typing import List, NoReturn, Optional
 
-from node import bugs
-from node.agent.agent import EXIT_DISK, EXIT_USAGE, serve
-from node.agent.storage import StorageError
-from node.properties import ConfigError
-from node.protocol.server import Server
-from node.zoo_cfg import load
+from onethrone.node import bugs
+from onethrone.node.agent.agent import EXIT_DISK, EXIT_USAGE, serve
+from onethrone.node.agent.storage import StorageError
+from onethrone.node.properties import ConfigError
+from onethrone.node.protocol.server import Server
+from onethrone.node.zoo_cfg import load
 
 
 class _Parser(argparse.ArgumentParser):

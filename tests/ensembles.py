@@ -18,15 +18,15 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from harness import HarnessError
-from harness.hosts.provision.lab import Lab
-from harness.hosts.ssh.remote import Remote
-from harness.systems import registry
-from harness.systems.base import Command, Ensemble, Place, ProcessStarted, ProcessStopped, Said, System
-from harness.systems.etcd.system import EtcdSettings
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from harness.workloads.base import ClientError, SocketLike
-from harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
+from onethrone.harness import HarnessError
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Command, Ensemble, Place, ProcessStarted, ProcessStopped, Said, System
+from onethrone.harness.systems.etcd.system import EtcdSettings
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.workloads.base import ClientError, SocketLike
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
 from tests import addresses
 
 SETTINGS = ZooKeeperSettings(

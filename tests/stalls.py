@@ -22,10 +22,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-from checker.verdict import check
-from harness.hosts.provision.lab import Lab
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.checker.verdict import check
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 
 STALL_S, PERIOD_S = 0.17, 5.0
 """The length of a stall, and the seconds from the start of one to the start of the next."""
@@ -98,7 +98,7 @@ def run(name: str, seed: int, hosts: Sequence[str], results: Path) -> Row:
     """One run of a case, in a lab of its own whose `hosts` stall."""
     case, done = CASES[name], threading.Event()
     with Lab.up(3) as lab, ThreadPoolExecutor(1) as stalling:
-        command = [sys.executable, "-c", "from harness.cli import main; main()", "run", "--quiet", "--json"]
+        command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--quiet", "--json"]
         command += ["-F", str(lab.ssh_config), "--hosts", ",".join(lab.hosts), "--yes-i-own-these-hosts"]
         command += ["--schedule", str(results / "schedule.json"), "--seed", str(seed), *case.options]
         command += ["--results", str(results / f"{name}-{seed}")]

@@ -111,7 +111,7 @@ def test_the_wheel_has_every_file_of_the_four_folders_and_no_other(wheel: Path) 
     assert {Path(name).suffix for name in ours} >= {".py", ".html", ".css", ".js", ".svg"}
     with zipfile.ZipFile(wheel) as packed:
         names = {name for name in packed.namelist() if ".dist-info/" not in name}
-    assert names == ours | {"onethrone_testing.py"}
+    assert names == ours | {"onethrone/testing.py"}
 
 
 def test_the_wheel_says_what_it_is_and_under_which_license(wheel: Path) -> None:
@@ -126,7 +126,7 @@ def test_the_wheel_says_what_it_is_and_under_which_license(wheel: Path) -> None:
 
 
 def test_what_is_imported_is_the_installed_package(installed: Installed) -> None:
-    done = installed.run("python", "-c", "import harness, onethrone_testing; print(harness.__file__)", user="imports")
+    done = installed.run("python", "-c", "import harness, onethrone.testing; print(harness.__file__)", user="imports")
     assert done.stdout.startswith(str(installed.folder)), done.stderr
 
 

@@ -81,8 +81,12 @@ def test_node_nemesis_and_checker_know_only_themselves() -> None:
 
 def test_nothing_outside_the_command_line_imports_it() -> None:
     """But for a campaign's child process, whose work may be a whole command."""
-    arrows = [(a, b) for a, b in graph().edges if b.startswith("harness.cli") > a.startswith("harness.cli")]
-    assert arrows == [("harness.campaign.work", "harness.cli.onethrone")]
+    arrows = [
+        (a, b)
+        for a, b in graph().edges
+        if b.startswith("onethrone.harness.cli") > a.startswith("onethrone.harness.cli")
+    ]
+    assert arrows == [("onethrone.harness.cli.worker", "onethrone.harness.cli.onethrone")]
 
 
 def test_click_lives_in_the_command_line_alone() -> None:
@@ -108,8 +112,8 @@ def test_one_class_name_has_one_meaning() -> None:
 
 def names_behind_the_seams() -> set[str]:
     """Every system and every scheme of hosts that is known."""
-    from harness.hosts.provision import registry as hosts
-    from harness.systems import registry as systems
+    from onethrone.harness.hosts.provision import registry as hosts
+    from onethrone.harness.systems import registry as systems
 
     return {*systems.names(), *hosts.schemes()}
 

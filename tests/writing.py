@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from harness.simulator.carriers import CARRIERS
-from nemesis.faults import KINDS
+from onethrone.harness.simulator.carriers import CARRIERS
+from onethrone.nemesis.faults import KINDS
 
 PAGE = Path(__file__).parents[1] / "docs" / "writing-a-fault.md"
 

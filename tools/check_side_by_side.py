@@ -15,7 +15,7 @@ CHILD = """
 import os, sys, time
 os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
 began = time.process_time()
-from checker.verdict import check
+from onethrone.checker.verdict import check
 check(sys.argv[1])
 print(time.process_time() - began)
 """

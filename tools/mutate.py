@@ -67,8 +67,8 @@ CHECKERS = [
 ]
 SUBJECTS = {
     "core": Subject(
-        [*(f"node.protocol.{name}" for name in PROTOCOL),
-         *(f"node.wire.{name}" for name in ("jute", "packets", "frames"))],
+        [*(f"onethrone.node.protocol.{name}" for name in PROTOCOL),
+         *(f"onethrone.node.wire.{name}" for name in ("jute", "packets", "frames"))],
         tests("node", "broadcast", "connections", "database", "election", "leader_discovery", "leader_liveness",
               "leader_synchronisation", "learner_broadcast", "learner_discovery", "learner_synchronisation", "packets",
               "quorums", "server", "transcripts", "votes", "wire"),

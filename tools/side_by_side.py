@@ -25,15 +25,15 @@ folder, draws = Path(sys.argv[1]), sys.argv[2] == "draws"
 if not Path("harness", "simulator").is_dir():
     sys.exit(f"{Path.cwd()} is no checkout of Onethrone")
 try:
-    from harness.simulator import compiled
+    from onethrone.harness.simulator import compiled
 except ImportError:  # version 0.1
-    from harness import compiled
+    from onethrone.harness import compiled
 if not compiled.use():
     sys.exit("there are no compiled modules, or not of these sources: run `make compiled` there")
 import msgspec
-from harness.simulator import worker
-from harness.simulator.run import simulate
-from nemesis.schedule import load
+from onethrone.harness.simulator import worker
+from onethrone.harness.simulator.run import simulate
+from onethrone.nemesis.schedule import load
 
 gc.collect()
 gc.freeze()

@@ -6,10 +6,10 @@ reader    reads it as a stream
 ordering  sorts ops by when they happened
 """
 
-from checker.history.op import NO_JSON, NO_OP, Op, OpType, Process, decode, encode, why_no_json
-from checker.history.ordering import REORDER_OPS_MAX, REORDER_WINDOW_NS, Ordered, ordered
-from checker.history.reader import LINE_BYTES_MAX, NAMES, History, HistoryError, locate, read
-from checker.history.writer import Writer
+from onethrone.checker.history.op import NO_JSON, NO_OP, Op, OpType, Process, decode, encode, why_no_json
+from onethrone.checker.history.ordering import REORDER_OPS_MAX, REORDER_WINDOW_NS, Ordered, ordered
+from onethrone.checker.history.reader import LINE_BYTES_MAX, NAMES, History, HistoryError, locate, read
+from onethrone.checker.history.writer import Writer
 
 __all__ = [
     "LINE_BYTES_MAX",

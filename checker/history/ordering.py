@@ -20,7 +20,7 @@ from __future__ import annotations
 import bisect
 from collections.abc import Iterable, Iterator
 
-from checker.history.op import Op, Process
+from onethrone.checker.history.op import Op, Process
 
 REORDER_WINDOW_NS = 120 * 1_000_000_000
 """Longer than an SSH connection may stay lost (twice the lease of 30 s) before the run gives up its host."""

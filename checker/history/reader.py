@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, cast
 
-from checker.history.op import NO_OP, TIME_MAX, Op, decode, decode_lines, why_no_json
+from onethrone.checker.history.op import NO_OP, TIME_MAX, Op, decode, decode_lines, why_no_json
 
 LINE_BYTES_MAX = 16 << 20
 """Maximum length of a line.  A file without newlines is not read into memory as one line."""

@@ -17,7 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from checker.history.op import Op, OpType, encode
+from onethrone.checker.history.op import Op, OpType, encode
 
 
 class Writer:

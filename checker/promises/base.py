@@ -6,8 +6,8 @@ from typing import Any, Literal, Protocol, TypeGuard
 
 import msgspec
 
-from checker.history import Op
-from checker.names import CODES, Severity
+from onethrone.checker.history import Op
+from onethrone.checker.names import CODES, Severity
 
 Valid = bool | Literal["unknown"]
 

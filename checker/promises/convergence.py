@@ -47,14 +47,14 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final, NamedTuple
 
-from checker.account import FAILED_STEP_MAX_NS, SPANS_MAX, Account, Suspect, overlaps
-from checker.availability import Availability
-from checker.excuses import Excuse
-from checker.history import Op
-from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
-from checker.servers import FOR_EVER, Servers, Serves, agree
-from checker.spells import Spell
-from checker.vocabulary import EVERY, RunOp
+from onethrone.checker.account import FAILED_STEP_MAX_NS, SPANS_MAX, Account, Suspect, overlaps
+from onethrone.checker.availability import Availability
+from onethrone.checker.excuses import Excuse
+from onethrone.checker.history import Op
+from onethrone.checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
+from onethrone.checker.servers import FOR_EVER, Servers, Serves, agree
+from onethrone.checker.spells import Spell
+from onethrone.checker.vocabulary import EVERY, RunOp
 
 ACTS: Final = ("majority", "everyone")
 

@@ -31,10 +31,10 @@ from typing import Any
 
 import msgspec
 
-from checker.availability import Availability
-from checker.history import Op, Process
-from checker.promises.base import Reason, Result, Violations
-from checker.vocabulary import ValueProblem
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.base import Reason, Result, Violations
+from onethrone.checker.vocabulary import ValueProblem
 
 UNTRIED, TRIED, FAILED, ABORTED, READ, ACKNOWLEDGED = range(6)
 """What is known of a value; from ABORTED on it is committed.  ABORTED: it was read, and its create failed.  READ: it

@@ -18,10 +18,10 @@ Memory: four numbers a server.
 
 from __future__ import annotations
 
-from checker.availability import Availability
-from checker.history import Op, Process
-from checker.promises.base import EVERY_STATE, Reason, Result, Violations
-from checker.vocabulary import OnDisk, Started, State
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.base import EVERY_STATE, Reason, Result, Violations
+from onethrone.checker.vocabulary import OnDisk, Started, State
 
 NONE_YET = -(1 << 62)
 

@@ -32,12 +32,12 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from checker.availability import Availability
-from checker.history import Op, Process
-from checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
-from checker.promises.leadership import Leadership, Leaderships
-from checker.servers import FOR_EVER
-from checker.vocabulary import CastVote, Started, State, Stopped
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
+from onethrone.checker.promises.leadership import Leadership, Leaderships
+from onethrone.checker.servers import FOR_EVER
+from onethrone.checker.vocabulary import CastVote, Started, State, Stopped
 
 NEEDED = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLEADER acks"}
 

@@ -25,11 +25,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from checker.availability import Availability
-from checker.history import Op
-from checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
-from checker.promises.leadership import Leadership, Leaderships
-from checker.vocabulary import Proof, Started, State, Stopped
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op
+from onethrone.checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
+from onethrone.checker.promises.leadership import Leadership, Leaderships
+from onethrone.checker.vocabulary import Proof, Started, State, Stopped
 
 
 class _ComparedLeadership(Leadership):

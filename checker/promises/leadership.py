@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from typing import Generic, TypeVar
 
-from checker.history import Op, Process
-from checker.vocabulary import State
+from onethrone.checker.history import Op, Process
+from onethrone.checker.vocabulary import State
 
 
 class Leadership:

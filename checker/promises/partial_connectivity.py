@@ -16,10 +16,10 @@ Memory: one window.
 
 from __future__ import annotations
 
-from checker.availability import Availability
-from checker.history import Op
-from checker.promises.base import OF_THE_WORLD, Result, seconds
-from checker.vocabulary import EVERY
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op
+from onethrone.checker.promises.base import OF_THE_WORLD, Result, seconds
+from onethrone.checker.vocabulary import EVERY
 
 
 class PartialConnectivity:

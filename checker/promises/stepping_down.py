@@ -28,12 +28,12 @@ Memory: one entry a host, and the losses that seem longer than the bound.
 
 from __future__ import annotations
 
-from checker.account import FAILED_STEP_MAX_NS, SPANS_MAX, Stretch, Suspect
-from checker.availability import Availability
-from checker.excuses import Excuse
-from checker.history import Op
-from checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds
-from checker.vocabulary import EVERY, RunOp
+from onethrone.checker.account import FAILED_STEP_MAX_NS, SPANS_MAX, Stretch, Suspect
+from onethrone.checker.availability import Availability
+from onethrone.checker.excuses import Excuse
+from onethrone.checker.history import Op
+from onethrone.checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds
+from onethrone.checker.vocabulary import EVERY, RunOp
 
 
 def bound_ns(run: RunOp) -> int:

@@ -18,11 +18,11 @@ Only reports of one host are compared, in its own order, so no clock error matte
 
 from __future__ import annotations
 
-from checker.availability import Availability
-from checker.history import Op, Process
-from checker.promises.base import OF_MEMORY, Result, Violations, unreported
-from checker.promises.votes import in_words, keeps
-from checker.vocabulary import OnDisk, Started, State, Stopped
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.base import OF_MEMORY, Result, Violations, unreported
+from onethrone.checker.promises.votes import in_words, keeps
+from onethrone.checker.vocabulary import OnDisk, Started, State, Stopped
 
 
 class _LastSaid:

@@ -13,10 +13,10 @@ The order of two hosts' reports does not matter, so no clock error does.  Memory
 
 from __future__ import annotations
 
-from checker.availability import Availability
-from checker.history import Op, Process
-from checker.promises.base import OF_LEADERS, Result, Violations
-from checker.vocabulary import Started, State, Stopped
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.base import OF_LEADERS, Result, Violations
+from onethrone.checker.vocabulary import Started, State, Stopped
 
 
 class UniqueLeader:

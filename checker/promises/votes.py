@@ -24,10 +24,10 @@ server.
 
 from __future__ import annotations
 
-from checker.availability import Availability
-from checker.history import Op, Process
-from checker.promises.base import OF_MEMORY, Result, Violations, unreported
-from checker.vocabulary import Granted, OnDisk, RunOp, Started, State
+from onethrone.checker.availability import Availability
+from onethrone.checker.history import Op, Process
+from onethrone.checker.promises.base import OF_MEMORY, Result, Violations, unreported
+from onethrone.checker.vocabulary import Granted, OnDisk, RunOp, Started, State
 
 
 def keeps(before: Granted, after: Granted) -> bool:

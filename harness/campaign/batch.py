@@ -29,19 +29,19 @@ from pathlib import Path
 
 import msgspec
 
-from checker.history import Op
-from harness import unexpected
-from harness.campaign import coverage
-from harness.campaign import outcome as outcomes
-from harness.campaign.journal import SEEDS, Job, spec_in
-from harness.campaign.outcome import CountedOutcome, Trouble, failure_of
-from harness.campaign.plan import PLAN, CampaignPlan, simulated
-from harness.campaign.plan import read as read_plan
-from harness.results.extras import optional
-from harness.simulator.branching import RunRecipe
-from harness.simulator.guided import search
-from harness.simulator.knobs import draw_knobs
-from harness.simulator.simulated_run import SimulatedRun
+from onethrone.checker.history import Op
+from onethrone.harness import unexpected
+from onethrone.harness.campaign import coverage
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.journal import SEEDS, Job, spec_in
+from onethrone.harness.campaign.outcome import CountedOutcome, Trouble, failure_of
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan, simulated
+from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.results.extras import optional
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.guided import search
+from onethrone.harness.simulator.knobs import draw_knobs
+from onethrone.harness.simulator.simulated_run import SimulatedRun
 
 TRIES = 2
 _UNKNOWN = "unknown"
@@ -209,7 +209,7 @@ class _Batch:
         if self.kept.get(key, 0) >= self._plan.retention.failing_seeds:
             return ""
         folder.mkdir()
-        words = [sys.executable, "-P", "-m", "harness.campaign.work", str(os.getpid()), "keep", str(folder)]
+        words = [sys.executable, "-P", "-m", "onethrone.harness.cli.worker", str(os.getpid()), "keep", str(folder)]
         said = subprocess.run(words, input=pickle.dumps(recipe), stdout=subprocess.PIPE, check=True).stdout
         if said:
             raise pickle.loads(said)

@@ -1,6 +1,6 @@
 """A child process with deadlines: ended when it has not done its next step in time, first asked, then forced.
 
-    child = Child(["command", "run", ...], folder)     # `harness.campaign.work`, in a session of its own
+    child = Child(["command", "run", ...], folder)     # `harness.cli.worker`, in a session of its own
     child.allow(180, "making hosts")                   # it has 180 s for what it does now
     child.poll()                                       # None while it lives; it is ended when the time is up
 
@@ -24,7 +24,7 @@ import time
 from itertools import pairwise
 from pathlib import Path
 
-WORKER = "harness.campaign.work"
+WORKER = "onethrone.harness.cli.worker"
 KILLED_S = 10.0
 """For a process that was killed to be gone."""
 

@@ -11,7 +11,7 @@ The rules:
     its chance is below `LEVEL`, which all failures share.  One bug breaks promises in several ways, some of them
     rarely: a night that happens to show one more of them says nothing about the code.
 5.  Times without a leader are compared for each kind of fault, in each world, with the rank test and the rules of
-    `harness.runs.failover.baseline`.
+    `harness.experiments.failover.baseline`.
 6.  The later night is worse if a failure or a time is.  It is unknown, and not "not worse", if it could not have shown
     that: it is blind, made no runs of a system or world of the earlier one, or left out a kind of fault.
 """
@@ -24,18 +24,18 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from checker.names import family
-from checker.promises.base import Valid
-from harness import UsageError
-from harness.campaign import figures
-from harness.campaign.coverage import BINS_A_DECADE, Coverage, Lengths
-from harness.campaign.figures import Night
-from harness.campaign.plan import PLAN, WORLDS, CampaignPlan
-from harness.campaign.plan import read as read_plan
-from harness.campaign.tally import Group, number
-from harness.campaign.verdict import decide
-from harness.runs.failover.baseline import LEVEL, Change, judge
-from nemesis.wording import listed
+from onethrone.checker.names import family
+from onethrone.checker.promises.base import Valid
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import figures
+from onethrone.harness.campaign.coverage import BINS_A_DECADE, Coverage, Lengths
+from onethrone.harness.campaign.figures import Night
+from onethrone.harness.campaign.plan import PLAN, WORLDS, CampaignPlan
+from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.campaign.tally import Group, number
+from onethrone.harness.campaign.verdict import decide
+from onethrone.harness.experiments.failover.baseline import LEVEL, Change, judge
+from onethrone.nemesis.wording import listed
 
 LISTED_MAX = 30
 """Maximum number of things that only one night reached, in lists."""

@@ -33,22 +33,21 @@ from types import FrameType
 
 import msgspec
 
-from harness import HarnessError
-from harness.campaign import follow
-from harness.campaign import outcome as outcomes
-from harness.campaign.batch import given_up
-from harness.campaign.child import Child, end_orphans
-from harness.campaign.host_run import run_folder
-from harness.campaign.journal import SEEDS, SPEC, Job, WorkSpec
-from harness.campaign.ledger import BALLAST_BYTES, MB, Books
-from harness.campaign.notifier import Notifier
-from harness.campaign.outcome import CountedOutcome
-from harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
-from harness.campaign.tally import DONE, Open, Tally, number
-from harness.campaign.watch import RunWatch, SeedsWatch
-from harness.plan import trust
-from harness.results import exits
-from harness.runs import signals
+from onethrone.harness import HarnessError
+from onethrone.harness.campaign import follow
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.batch import given_up
+from onethrone.harness.campaign.child import Child, end_orphans
+from onethrone.harness.campaign.host_run import run_folder
+from onethrone.harness.campaign.journal import SEEDS, SPEC, Job, WorkSpec
+from onethrone.harness.campaign.ledger import BALLAST_BYTES, MB, Books
+from onethrone.harness.campaign.notifier import Notifier
+from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
+from onethrone.harness.campaign.tally import DONE, Open, Tally, number
+from onethrone.harness.campaign.watch import RunWatch, SeedsWatch
+from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.plan import trust
 
 LOOK_S = 0.1
 ALIVE_S = 30.0
@@ -257,7 +256,7 @@ class Controller:
                 return
             open_.ended, open_.code, open_.why = (
                 True,
-                exits.HARNESS_FAILED,
+                exit_codes.HARNESS_FAILED,
                 f"no process could be started: {error.strerror}",
             )
             self._count(place, CountedOutcome(unknown=1, harness=[self._trouble(job, open_.why)]))
@@ -473,7 +472,7 @@ def _how_it_ended(run: Open) -> str:
     """See `harness.campaign.host_run.judge`."""
     if run.why:
         return "cut" if run.why == INTERRUPTED else "late"
-    return "whole" if run.code in exits.JUDGED else "failed"
+    return "whole" if run.code in exit_codes.JUDGED else "failed"
 
 
 def _rss_mb() -> float:

@@ -37,16 +37,16 @@ from typing import Annotated, Any
 
 import msgspec
 
-from checker.account import Account
-from checker.availability import Availability
-from checker.conversion import typed
-from checker.history import Op, Ordered, read
-from checker.vocabulary import RunOp, Started, State, Stopped, ValueProblem
-from harness.campaign.ranges import Amount, Measure
-from harness.results.groups import of_measured_group
-from nemesis import storm
-from nemesis.faults import KINDS
-from nemesis.targets import WORDS
+from onethrone.checker.account import Account
+from onethrone.checker.availability import Availability
+from onethrone.checker.conversion import typed
+from onethrone.checker.history import Op, Ordered, read
+from onethrone.checker.vocabulary import RunOp, Started, State, Stopped, ValueProblem
+from onethrone.harness.campaign.ranges import Amount, Measure
+from onethrone.harness.results.groups import of_measured_group
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.targets import WORDS
 
 BINS_A_DECADE = 20
 SLOWEST = 10

@@ -13,17 +13,17 @@ from typing import Any
 
 import msgspec
 
-from checker.history import NO_JSON
-from checker.reported_errors import ReportedError, in_words
-from harness.campaign import journal
-from harness.campaign import outcome as outcomes
-from harness.campaign.coverage import Coverage
-from harness.campaign.journal import Job
-from harness.campaign.outcome import Trouble
-from harness.campaign.plan import HOSTS, SIMULATOR, WORLDS
-from harness.campaign.ranges import Amount, Measure, UnixTime
-from harness.campaign.tally import Counted, Tally, add_up
-from harness.results import files
+from onethrone.checker.history import NO_JSON
+from onethrone.checker.reported_errors import ReportedError, in_words
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.coverage import Coverage
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.outcome import Trouble
+from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, WORLDS
+from onethrone.harness.campaign.ranges import Amount, Measure, UnixTime
+from onethrone.harness.campaign.tally import Counted, Tally, add_up
+from onethrone.harness.common import files
 
 SUM = ".report/sum.json"
 ROWS_MAX = 300

@@ -12,10 +12,10 @@ from typing import Any
 
 import msgspec
 
-from checker.history import NO_JSON
-from harness.campaign.journal import Job
-from harness.results import files
-from harness.results.explained import Explained
+from onethrone.checker.history import NO_JSON
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.common import files
+from onethrone.harness.results.explained import Explained
 
 KINDS = ("replay", "shrink")
 SAID_BYTES_MAX = 4 << 20
@@ -23,7 +23,7 @@ _STORY_MAX = 4000
 
 
 def words(job: Job, campaign: Path, shrink_s: float) -> list[str]:
-    """The command, for `harness.campaign.work`."""
+    """The command, for `harness.cli.worker`."""
     run = str(campaign / job.run)
     if job.kind == "replay":
         return ["command", "replay", run, "--json"]

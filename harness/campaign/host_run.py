@@ -8,18 +8,18 @@ from pathlib import Path
 
 import msgspec
 
-from checker.history import HistoryError
-from checker.verdict import Verdict, check
-from checker.vocabulary import ValueProblem
-from harness.campaign import coverage, follow
-from harness.campaign import outcome as outcomes
-from harness.campaign.journal import Job, spec_in
-from harness.campaign.outcome import CountedOutcome, Trouble, failure_of
-from harness.campaign.plan import PLAN, CampaignPlan
-from harness.campaign.plan import read as read_plan
-from harness.results import verdict_file
-from harness.results.exits import HOSTS_FAILED
-from harness.results.extras import optional
+from onethrone.checker.history import HistoryError
+from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.vocabulary import ValueProblem
+from onethrone.harness.campaign import coverage, follow
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.journal import Job, spec_in
+from onethrone.harness.campaign.outcome import CountedOutcome, Trouble, failure_of
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan
+from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.common.exit_codes import HOSTS_FAILED
+from onethrone.harness.results import verdict_file
+from onethrone.harness.results.extras import optional
 
 THINNED = ("results.json", "plan.toml", "schedule.json", "history.jsonl.gz")
 """What is left of a passing run on hosts."""
@@ -88,7 +88,7 @@ def _count(verdict: Verdict, plan: CampaignPlan, job: Job, how: str, trouble: Tr
 
 def _add_extras(run: Path, verdict: Verdict, job: Job, found: CountedOutcome) -> None:
     """Adds the coverage, writes a missing report, and makes a passing run small.  None of it can cost the verdict."""
-    from harness.report.page import report_run, system_and_version
+    from onethrone.harness.report.page import report_run, system_and_version
 
     with optional(f"{run}: its coverage cannot be counted"):
         found.system = system_and_version(run)

@@ -40,9 +40,9 @@ from typing import Annotated, Any
 
 import msgspec
 
-from checker.history import NO_JSON
-from harness import UsageError
-from harness.results import files
+from onethrone.checker.history import NO_JSON
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
 
 SPEC, SEEDS = "job.json", "seeds.jsonl"
 """In a job's folder: its `WorkSpec`, and how far a batch has come."""

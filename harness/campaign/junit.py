@@ -14,10 +14,10 @@ from __future__ import annotations
 import re
 from xml.etree import ElementTree as ET
 
-from harness.campaign.figures import Night
-from harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan
-from harness.campaign.tally import Counted, Flown, number
-from harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.campaign.figures import Night
+from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan
+from onethrone.harness.campaign.tally import Counted, Flown, number
+from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 
 _NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 

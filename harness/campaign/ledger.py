@@ -15,16 +15,16 @@ from typing import Any
 
 import msgspec
 
-from harness import HarnessError, UsageError
-from harness.campaign import follow, journal
-from harness.campaign import outcome as outcomes
-from harness.campaign.host_run import run_folder
-from harness.campaign.journal import CampaignJournal, Job
-from harness.campaign.outcome import CountedOutcome
-from harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan
-from harness.campaign.rotation import Turn, deal, deck
-from harness.campaign.tally import Counted, Flown, Group, Open, Tally, add_up, number
-from harness.systems import registry
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.campaign import follow, journal
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.host_run import run_folder
+from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan
+from onethrone.harness.campaign.rotation import Turn, deal, deck
+from onethrone.harness.campaign.tally import Counted, Flown, Group, Open, Tally, add_up, number
+from onethrone.harness.systems import registry
 
 FIRST_BATCH = 50
 """Batches begin this short, and double with each round of the deck: a short campaign has to see every card, too."""

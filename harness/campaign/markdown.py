@@ -6,13 +6,13 @@ import shlex
 from datetime import UTC, datetime
 from pathlib import Path
 
-from checker.counted import counted
-from harness.campaign.plan import PLAN
-from harness.campaign.plan import read as read_plan
-from harness.campaign.tally import Group, add_up
-from harness.campaign.verdict import CampaignVerdict, decide
-from harness.report.markdown import fenced, text
-from harness.results import version
+from onethrone.checker.plural import plural
+from onethrone.harness.campaign.plan import PLAN
+from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.campaign.tally import Group, add_up
+from onethrone.harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.report.markdown import fenced, text
+from onethrone.harness.results import version
 
 
 def of_night(folder: Path) -> str:
@@ -36,7 +36,7 @@ def _failure(folder: Path, group: Group, verdict: CampaignVerdict) -> str:
     bug = f", with the planted bug {failure.signature.bug}" if failure.signature.bug else ""
     expected = " The plan expects this." if group.setting in verdict.expected else ""
     found = (
-        f"{counted(sum(group.runs.values()), 'run')} of {failure.signature.system}{bug}, first with "
+        f"{plural(sum(group.runs.values()), 'run')} of {failure.signature.system}{bug}, first with "
         f"{group.servers} servers, mix {group.mix}, seed {failure.seed}, after {failure.at_s:.3f} s.{expected}"
     )
     shrunk = group.said.get("shrink", {})

@@ -9,10 +9,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from harness.campaign import follow
-from harness.campaign.child import Child
-from harness.campaign.ledger import Books
-from harness.campaign.plan import END, FIRST_FAILURE, VIOLATION
+from onethrone.harness.campaign import follow
+from onethrone.harness.campaign.child import Child
+from onethrone.harness.campaign.ledger import Books
+from onethrone.harness.campaign.plan import END, FIRST_FAILURE, VIOLATION
 
 DEADLINE_S = 60.0
 """For all tries together: a server may send a byte now and then for ever."""

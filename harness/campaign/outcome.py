@@ -11,16 +11,16 @@ from pathlib import Path
 
 import msgspec
 
-from checker.history import NO_JSON
-from checker.promises.base import Valid
-from checker.reported_errors import ReportedError
-from checker.summary import Longest
-from checker.verdict import Verdict
-from harness.campaign.coverage import Coverage
-from harness.campaign.plan import VIOLATION, Setting
-from harness.campaign.ranges import Amount, Measure, RunsOfJob
-from harness.campaign.signature import Signature
-from harness.results import files
+from onethrone.checker.history import NO_JSON
+from onethrone.checker.promises.base import Valid
+from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.summary import Longest
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.campaign.coverage import Coverage
+from onethrone.harness.campaign.plan import VIOLATION, Setting
+from onethrone.harness.campaign.ranges import Amount, Measure, RunsOfJob
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.common import files
 
 FILE = "outcome.json"
 LISTED_MAX = 50

@@ -1,6 +1,6 @@
 """The check of a campaign's places, before the night: can a run take place there at all?
 
-Each ensemble of hosts is made or connected as a run would, and looked at as a run would (`harness.hosts.cluster`), once
+Each ensemble of hosts is made or connected as a run would, and looked at as a run would (`harness.runs.cluster`), once
 for each set of ports that the plan's settings use.  What keeps a place from giving runs is found in the evening, then,
 and not in the morning.  A place that is lost later makes the night unknown (`harness.campaign.verdict`).
 """
@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from harness import HostError, UnusableHosts, UsageError
-from harness.campaign.plan import CampaignPlan, fits, hosts_of, mixes_of, run_plan
-from harness.hosts import consent
-from harness.hosts.cluster import cluster
-from harness.plan.schema import Plan, system_of
-from harness.systems.base import ServerPort
-from harness.watch.progress import Progress
+from onethrone.harness import HostError, UnusableHosts, UsageError
+from onethrone.harness.campaign.plan import CampaignPlan, fits, hosts_of, mixes_of, run_plan
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.runs import consent
+from onethrone.harness.runs.cluster import cluster
+from onethrone.harness.systems.base import ServerPort
 
 
 def check(plan: CampaignPlan, say: Callable[[str], None]) -> None:

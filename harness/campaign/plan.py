@@ -29,15 +29,17 @@ from typing import Annotated, ClassVar, Final, Literal
 import msgspec
 from msgspec import Meta
 
-from harness import UsageError
-from harness.hosts.provision import registry as provisioners
-from harness.hosts.provision.base import HOSTS_MAX, HostSpec
-from harness.hosts.ssh import SshTransport
-from harness.plan import checks, durations, toml, trust
-from harness.plan.file import independent
-from harness.plan.hosts import STATE_DIRECTORY, on_hosts, wrong_addresses
-from harness.plan.lines import KeyPath, Problem
-from harness.plan.schema import (
+from onethrone.harness import UsageError
+from onethrone.harness.common import durations
+from onethrone.harness.common.problems import KeyPath, Problem
+from onethrone.harness.hosts.provision import registry as provisioners
+from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
+from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan import checks, toml, trust
+from onethrone.harness.plan.file import independent
+from onethrone.harness.plan.hosts import on_hosts, wrong_addresses
+from onethrone.harness.plan.schema import (
     DAY_S,
     BoundsPlan,
     EnsemblePlan,
@@ -50,17 +52,17 @@ from harness.plan.schema import (
     system_of,
     time_limit_s,
 )
-from harness.plan.toml import did_you_mean
-from harness.runs import scheduling
-from harness.simulator import ensembles
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import drawn, run_value
-from harness.simulator.simulated_run import SimulatorSettings
-from harness.systems import mixed, registry
-from nemesis.faults import KINDS, usual
-from nemesis.limits import Limits
-from nemesis.schedule import ScheduleError
-from node import bugs
+from onethrone.harness.plan.toml import did_you_mean
+from onethrone.harness.runs import scheduling
+from onethrone.harness.simulator import ensembles
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import drawn, run_value
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.systems import mixed, registry
+from onethrone.nemesis.faults import KINDS, usual
+from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.schedule import ScheduleError
+from onethrone.node import bugs
 
 PLAN = "campaign.toml"
 """The plan in a campaign's folder."""

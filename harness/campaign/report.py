@@ -15,21 +15,22 @@ from typing import Any
 
 import msgspec
 
-from checker.names import CODES
-from harness.campaign import coverage, figures, junit
-from harness.campaign.coverage import Coverage, Lengths
-from harness.campaign.figures import Night
-from harness.campaign.plan import HOSTS, PLAN, SIMULATOR, WORLDS, CampaignPlan, simulated
-from harness.campaign.plan import read as read_plan
-from harness.campaign.tally import Counted, Group
-from harness.campaign.verdict import CampaignVerdict, decide
-from harness.report.columns import visible
-from harness.report.document import Document
-from harness.report.page import short
-from harness.report.times import lasting
-from harness.results import files, version
-from harness.results.rerun import rerun_command
-from harness.simulator import marks
+from onethrone.checker.names import CODES
+from onethrone.harness.campaign import coverage, figures, junit
+from onethrone.harness.campaign.coverage import Coverage, Lengths
+from onethrone.harness.campaign.figures import Night
+from onethrone.harness.campaign.plan import HOSTS, PLAN, SIMULATOR, WORLDS, CampaignPlan, simulated
+from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.campaign.tally import Counted, Group
+from onethrone.harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.common import files
+from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.report.columns import visible
+from onethrone.harness.report.document import Document
+from onethrone.harness.report.page import short
+from onethrone.harness.report.times import lasting
+from onethrone.harness.results import version
+from onethrone.harness.simulator import marks
 
 BUCKETS, BUCKET_S = 96, 20.0
 """Maximum number and minimum width of the bars in the chart over time."""
@@ -225,9 +226,9 @@ def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.CoverageStretch
     """The command that repeats a simulated run; what the command needs of it is put into a folder of the campaign."""
     if stretch.mix not in plan.mixes or all(setting.name != stretch.setting for setting in plan.settings):
         return ""
-    from harness.simulator.inputs import INPUTS, Inputs
-    from harness.simulator.knobs import draw_knobs
-    from harness.simulator.run import drawn_for
+    from onethrone.harness.simulator.inputs import INPUTS, Inputs
+    from onethrone.harness.simulator.knobs import draw_knobs
+    from onethrone.harness.simulator.run import drawn_for
 
     folder = campaign / "slowest" / str(stretch.seed)
     if folder.is_symlink() or folder.parent.is_symlink():  # the campaign may be anybody's
@@ -381,7 +382,7 @@ def _points(curve: Iterable[tuple[int, int]]) -> str:
 
 
 _PAGE = Document(
-    "harness.campaign",
+    "onethrone.harness.campaign",
     "morning.html",
     "morning.css",
     lasting=lambda s: lasting(round(s * 1e9)),

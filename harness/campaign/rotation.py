@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 from typing import NamedTuple
 
-from harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, capacity, mixes_of
+from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, capacity, mixes_of
 
 
 class Turn(NamedTuple):

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
-from checker.names import family
+from onethrone.checker.names import family
 
 
 class Signature(msgspec.Struct, frozen=True, omit_defaults=True):

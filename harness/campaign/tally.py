@@ -12,14 +12,14 @@ from typing import Any
 
 import msgspec
 
-from checker.summary import Longest
-from harness import UsageError
-from harness.campaign import journal
-from harness.campaign.journal import Job, job_of
-from harness.campaign.outcome import Failure
-from harness.campaign.plan import HOSTS, SIMULATOR
-from harness.campaign.ranges import Amount, Measure, RunsOfJob, UnixTime
-from harness.systems import registry
+from onethrone.checker.summary import Longest
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.journal import Job, job_of
+from onethrone.harness.campaign.outcome import Failure
+from onethrone.harness.campaign.plan import HOSTS, SIMULATOR
+from onethrone.harness.campaign.ranges import Amount, Measure, RunsOfJob, UnixTime
+from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
 """Groups of failures that are kept apart."""

@@ -22,12 +22,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from checker.names import rank
-from checker.promises.base import Valid
-from checker.summary import Summary, followed_by
-from harness.campaign.plan import HOSTS, SIMULATOR, VIOLATION, CampaignPlan
-from harness.campaign.tally import DONE, Flown, Group, Tally, number
-from harness.results import exits
+from onethrone.checker.names import rank
+from onethrone.checker.promises.base import Valid
+from onethrone.checker.summary import Summary, followed_by
+from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, VIOLATION, CampaignPlan
+from onethrone.harness.campaign.tally import DONE, Flown, Group, Tally, number
+from onethrone.harness.common import exit_codes
 
 _COUNTED = "the plan counts these as failures."
 
@@ -62,7 +62,7 @@ class CampaignVerdict:
 
     @property
     def exit_code(self) -> int:
-        return exits.of(self.valid)
+        return exit_codes.of(self.valid)
 
 
 def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.campaign.child import Child
-from harness.campaign.host_run import run_folder
-from harness.campaign.journal import SEEDS
-from harness.campaign.plan import CampaignPlan
+from onethrone.harness.campaign.child import Child
+from onethrone.harness.campaign.host_run import run_folder
+from onethrone.harness.campaign.journal import SEEDS
+from onethrone.harness.campaign.plan import CampaignPlan
 
 _OVERLAP = 256
 _CHUNK = 1 << 20

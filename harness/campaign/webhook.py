@@ -17,11 +17,11 @@ from typing import Any
 
 import msgspec
 
-from harness import UsageError
-from harness.campaign.plan import FIRST_FAILURE, PLAN, CampaignPlan
-from harness.campaign.plan import read as read_plan
-from harness.campaign.tally import add_up
-from harness.campaign.verdict import decide
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.plan import FIRST_FAILURE, PLAN, CampaignPlan
+from onethrone.harness.campaign.plan import read as read_plan
+from onethrone.harness.campaign.tally import add_up
+from onethrone.harness.campaign.verdict import decide
 
 PAUSES_S = (1.0, 5.0)
 """Before the second try, and before the third and last one."""

@@ -19,11 +19,11 @@ def main(arguments: list[str] | None = None) -> None:
     if ours:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     if arguments is None and sys.argv[1:2] == ["check"]:  # before any of the checkers' sources is imported
-        from harness.simulator import compiled
+        from onethrone.harness.simulator import compiled
 
         compiled.use()
         compiled.collect_seldom()
-    from harness.cli import onethrone
+    from onethrone.harness.cli import onethrone
 
     if ours:
         signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -15,24 +15,25 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from checker.names import LIVENESS, SAFETY, current
-from harness import UsageError
-from harness.cli import systems
-from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
-from harness.cli.run import given_trust, schedule_file, source_plan
-from harness.hosts import consent
-from harness.plan import checks, trust
-from harness.plan.file import load
-from harness.plan.hosts import host_spec
-from harness.plan.schema import Plan, system_of
-from harness.plan.toml import did_you_mean
-from harness.results import exits, version
-from harness.results import folder as folders
-from harness.systems import registry
-from harness.systems.base import Released, System
+from onethrone.checker.names import LIVENESS, SAFETY, current
+from onethrone.harness import UsageError
+from onethrone.harness.cli import systems
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
+from onethrone.harness.cli.run import given_trust, schedule_file, source_plan
+from onethrone.harness.common import exit_codes
+from onethrone.harness.plan import checks, trust
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.toml import did_you_mean
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results import version
+from onethrone.harness.runs import consent
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Released, System
 
 if TYPE_CHECKING:
-    from harness.runs.bisect.bisection import Bisection
+    from onethrone.harness.experiments.bisect.bisection import Bisection
 
 NAME = "bisect"
 RUNS, RUNS_MAX = 3, 1000
@@ -93,8 +94,8 @@ def bisect(
       onethrone bisect RUN --versions 3.8.4,3.9.3 --install './get {version}'
       onethrone bisect --resume             after a kill, a reboot, or Ctrl-C
     """
-    from harness.runs.bisect import bisection
-    from harness.runs.bisect.trials import PLAN, Trials
+    from onethrone.harness.experiments.bisect import bisection
+    from onethrone.harness.experiments.bisect.trials import PLAN, Trials
 
     def say(text: str) -> None:
         if not quiet:
@@ -141,7 +142,7 @@ def bisect(
     else:
         sentence = f"{answer.sentence}." + (f" {answer.confidence}." if answer.confidence else "")
         click.echo(f"{bisection.table(found)}\n\n{sentence}\n{made.report}")
-    return exits.VALID if answer.release else exits.UNKNOWN
+    return exit_codes.VALID if answer.release else exit_codes.UNKNOWN
 
 
 def _asked(
@@ -154,11 +155,11 @@ def _asked(
     trusted: bool,
 ) -> tuple[Plan, Bisection]:
     """The plan of every run, and what is to be found out.  Raises UsageError."""
-    from harness.runs.bisect.bisection import Bisection, TriedRelease
-    from harness.runs.bisect.installer import PLACEHOLDER, Installer
-    from harness.runs.bisect.trials import of_release
-    from harness.runs.scheduling import given_schedule
-    from harness.simulator.source_run import broken_in
+    from onethrone.harness.experiments.bisect.bisection import Bisection, TriedRelease
+    from onethrone.harness.experiments.bisect.installer import PLACEHOLDER, Installer
+    from onethrone.harness.experiments.bisect.trials import of_release
+    from onethrone.harness.runs.scheduling import given_schedule
+    from onethrone.harness.simulator.source_run import broken_in
 
     file = schedule_file(run)
     plan, _ = source_plan(None, run, hosts, given_trust(trusted, hosts, None, system))
@@ -195,7 +196,7 @@ def _asked(
 
 def _limited(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
     """The plan with the limits of the options.  Raises UsageError if its schedule exceeds them."""
-    from harness.runs.scheduling import given_schedule
+    from onethrone.harness.runs.scheduling import given_schedule
 
     plan = checks.check(plan.limited(max_down, never), "")
     given_schedule(plan)
@@ -204,7 +205,7 @@ def _limited(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
 
 def _save_plan(plan: Plan, found: Bisection, folder: Path, *, sealed: bool = True) -> None:
     """Raises OSError."""
-    from harness.runs.bisect.trials import PLAN, SCHEDULE
+    from onethrone.harness.experiments.bisect.trials import PLAN, SCHEDULE
 
     nemesis = msgspec.structs.replace(plan.nemesis, schedule=SCHEDULE)
     trust.write(folder / PLAN, plan.replace(nemesis=nemesis).to_toml(), _brought(found), sealed=sealed)
@@ -212,7 +213,7 @@ def _save_plan(plan: Plan, found: Bisection, folder: Path, *, sealed: bool = Tru
 
 def _versions(words: str, system: System, install: str | None) -> list[str]:
     """The versions to search, oldest first.  Raises UsageError."""
-    from harness.runs.bisect.versions import as_listed, chosen
+    from onethrone.harness.experiments.bisect.versions import as_listed, chosen
 
     try:
         if install:
@@ -237,7 +238,7 @@ def _brought(found: Bisection) -> list[trust.Brought]:
 
 def _begun(plan: Plan, found: Bisection, results: Path) -> folders.RunFolder:
     """A folder with the plan and the schedule."""
-    from harness.runs.bisect.trials import SCHEDULE
+    from onethrone.harness.experiments.bisect.trials import SCHEDULE
 
     made = folders.create(results.resolve(), NAME)
     try:

@@ -12,19 +12,19 @@ from typing import Any
 
 import click
 
-from checker.history import NO_JSON
-from harness import HarnessError, UsageError
-from harness.campaign import journal
-from harness.campaign import plan as plans
-from harness.campaign.controller import Controller
-from harness.campaign.plan import PLAN
-from harness.campaign.tally import add_up, number
-from harness.campaign.template import TEMPLATE
-from harness.campaign.verdict import CampaignVerdict, decide
-from harness.campaign.webhook import url_of
-from harness.cli.durations import Duration
-from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST
-from harness.plan import trust
+from onethrone.checker.history import NO_JSON
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign import plan as plans
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.plan import PLAN
+from onethrone.harness.campaign.tally import add_up, number
+from onethrone.harness.campaign.template import TEMPLATE
+from onethrone.harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.campaign.webhook import url_of
+from onethrone.harness.cli.durations import Duration
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST
+from onethrone.harness.plan import trust
 
 DEFAULT = Path("campaign.toml")
 
@@ -80,7 +80,7 @@ def campaign(
             plan = plans.with_consent(plan)
         url_of(plan)
         if plan.hosts.ensembles:
-            from harness.campaign import places
+            from onethrone.harness.campaign import places
 
             places.check(plan, _Lines(quiet).say)
         left_s, folder = plan.length_s, _begin(plan, results)
@@ -91,7 +91,7 @@ def _resumed(
     folder: Path, trusted: bool, own_hosts: bool, max_down: int | None, never: tuple[str, ...]
 ) -> plans.CampaignPlan:
     """The plan of a campaign that goes on.  Its children only read it, so this is the one check of its origin."""
-    from harness.hosts import consent
+    from onethrone.harness.runs import consent
 
     path = folder / PLAN
     plan = plans.limited(plans.load(path, trust.Trust(trusted), resumed=folder), max_down, never)
@@ -125,7 +125,7 @@ def _planned(path: Path | None, length: float | None, trusted: bool) -> plans.Ca
 
 def _begin(plan: plans.CampaignPlan, results: Path) -> Path:
     """A folder for a new campaign, with its complete plan in it."""
-    from harness.results import folder as folders
+    from onethrone.harness.results import folder as folders
 
     made = folders.create(results.resolve(), plan.name)
     try:
@@ -142,7 +142,7 @@ def _begin(plan: plans.CampaignPlan, results: Path) -> Path:
 def _carry_out(
     folder: Path, plan: plans.CampaignPlan, length_s: float, resumed: bool, as_json: bool, quiet: bool
 ) -> int:
-    from harness.results import folder as folders
+    from onethrone.harness.results import folder as folders
 
     say = _Lines(quiet).say
     made = folders.resumed(folder)
@@ -177,7 +177,7 @@ def _print(verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> i
 
 def _check_again(plan: plans.CampaignPlan, say: Callable[[str], None]) -> None:
     """Warn of unusable places, even with --quiet.  To refuse would leave cut runs unjudged and other places idle."""
-    from harness.campaign import places
+    from onethrone.harness.campaign import places
 
     try:
         places.check(plan, say)

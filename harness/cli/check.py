@@ -11,16 +11,17 @@ from pathlib import Path
 
 import click
 
-from checker.counted import counted
-from checker.history import HistoryError
-from checker.promises.base import Result
-from checker.reported_errors import ReportedError
-from checker.summary import label
-from checker.verdict import Verdict, check
-from harness.cli.options import RunPath
-from harness.results import exits, verdict_file
-from harness.results.extras import optional
-from harness.results.folder import is_campaign, meant
+from onethrone.checker.history import HistoryError
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.base import Result
+from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.summary import label
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness.cli.options import RunPath
+from onethrone.harness.common import exit_codes
+from onethrone.harness.results import verdict_file
+from onethrone.harness.results.extras import optional
+from onethrone.harness.results.folder import is_campaign, meant
 
 VIOLATIONS_SHOWN = 10
 
@@ -36,7 +37,7 @@ def command(path: Path, as_json: bool) -> None:
     Given a campaign's folder, it prints the campaign's verdict, from the verdicts that its runs got at the time.
     """
     if is_campaign(path):
-        from harness.cli.campaign import check_campaign
+        from onethrone.harness.cli.campaign import check_campaign
 
         sys.exit(check_campaign(meant(path), as_json))
     try:
@@ -45,12 +46,12 @@ def command(path: Path, as_json: bool) -> None:
         click.echo(f"onethrone: {error}", err=True)
         if as_json:
             click.echo(json.dumps({"error": str(error)}))
-        sys.exit(exits.WRONG_INPUT)
+        sys.exit(exit_codes.WRONG_INPUT)
     text = verdict_file.text(verdict) if as_json else f"{verdict.summary}\n"
     with optional(f"{path}: the verdict's details cannot be shown"):
         text = text if as_json else render(verdict)
     click.echo(text, nl=False)
-    sys.exit(exits.of(verdict.valid))
+    sys.exit(exit_codes.of(verdict.valid))
 
 
 def render(verdict: Verdict) -> str:
@@ -71,7 +72,7 @@ def render(verdict: Verdict) -> str:
         lines += ["", "Reported by the servers themselves, and not judged:", *map(_complaint, verdict.complaints)]
     if verdict.notes:
         lines += ["", "Notes:"] + [f"  - {note}" for note in verdict.notes]
-    lines += ["", f"{counted(verdict.run['ops'], 'op')} over {verdict.run['length_s']} s in {verdict.run['history']}"]
+    lines += ["", f"{plural(verdict.run['ops'], 'op')} over {verdict.run['length_s']} s in {verdict.run['history']}"]
     return "\n".join(lines) + "\n"
 
 
@@ -88,7 +89,7 @@ def _stats(result: Result) -> str:
 
 
 def _violations(result: Result) -> list[str]:
-    lines = [f"{result.name}: broken {counted(result.violation_count, 'time')}"]
+    lines = [f"{result.name}: broken {plural(result.violation_count, 'time')}"]
     for violation in result.violations[:VIOLATIONS_SHOWN]:
         lines.append(f"  {violation.time / 1e9:.3f} s  {violation.message}")
         ops, servers = ", ".join(map(str, violation.ops)), ", ".join(violation.servers)

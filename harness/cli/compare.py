@@ -7,9 +7,9 @@ from pathlib import Path
 import click
 import msgspec
 
-from harness import UsageError
-from harness.campaign import journal
-from harness.results import exits
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import journal
+from onethrone.harness.common import exit_codes
 
 
 @click.command()
@@ -25,11 +25,11 @@ def compare(before: Path, after: Path, as_json: bool) -> int:
     Exits with 1 if elections got slower or there is a new failure that chance does not explain, 2 if the later campaign
     covered too little to tell, and 0 if nothing got worse.
     """
-    from harness.campaign import compare as nights
+    from onethrone.harness.campaign import compare as nights
 
     for folder in (before, after):
         if not (folder / journal.FILE).is_file():
             raise UsageError(f"this is not a campaign's folder: there is no {journal.FILE} in it", where=str(folder))
     found = nights.compare(before, after)
     click.echo(msgspec.json.encode(found).decode() if as_json else nights.table(found))
-    return exits.of(found.valid)
+    return exit_codes.of(found.valid)

@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 from click.shell_completion import CompletionItem, get_completion_class
 
-from harness import UsageError
+from onethrone.harness import UsageError
 
 VARIABLE = "_ONETHRONE_COMPLETE"
 """Set by a shell that asks for completions."""
@@ -72,7 +72,7 @@ def completion(ctx: click.Context, shell: str, install: bool) -> None:
 
 def bugs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """The catalogue's bugs, and what else the option takes (`NAME|all`)."""
-    from node.bugs import names
+    from onethrone.node.bugs import names
 
     others = (param.metavar or "").split("|")[1:]
     return [CompletionItem(name) for name in [*names(), *others] if name.startswith(incomplete)]
@@ -80,7 +80,7 @@ def bugs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[Co
 
 def kinds(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Kinds of fault, the last of a list with commas."""
-    from nemesis.faults import KINDS
+    from onethrone.nemesis.faults import KINDS
 
     done, comma, last = incomplete.rpartition(",")
     taken = done.split(",")

@@ -1,11 +1,11 @@
-"""Options that take a length of time.  All of them, and all plans, share one grammar: `harness.plan.durations`."""
+"""Options that take a length of time.  All of them, and all plans, share one grammar: `harness.common.durations`."""
 
 from __future__ import annotations
 
 import click
 
-from harness import UsageError
-from harness.plan.durations import duration_s
+from onethrone.harness import UsageError
+from onethrone.harness.common.durations import duration_s
 
 
 class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new versions of click only

@@ -18,23 +18,22 @@ from typing import Any
 
 import click
 
-from checker.counted import counted
-from harness import HarnessError, UsageError
-from harness.cli.durations import Duration
-from harness.cli.options import RESULTS, TRUST, dask_workers
-from harness.explore import workers
-from harness.explore.ensemble import Ensembles, ExplorationBounds
-from harness.explore.retelling import NAME, Retelling, keep
-from harness.explore.search import Exploration, Place
-from harness.explore.waiting import CONVERGENCE_MS, NEVER_MS
-from harness.results import exits
-from harness.results import folder as folders
-from harness.results.extras import report_in
-from harness.runs import signals
-from harness.simulator.bug_names import check_bug
-from harness.simulator.sweep import ClusterGone
-from node import bugs
-from node.protocol.server import Server
+from onethrone.checker.plural import plural
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.cli.durations import Duration
+from onethrone.harness.cli.options import RESULTS, TRUST, dask_workers
+from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.common.bug_names import check_bug
+from onethrone.harness.explore import workers
+from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
+from onethrone.harness.explore.retelling import NAME, Retelling, keep
+from onethrone.harness.explore.search import Exploration, Place
+from onethrone.harness.explore.waiting import CONVERGENCE_MS, NEVER_MS
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results.extras import report_in
+from onethrone.harness.simulator.sweep import ClusterGone
+from onethrone.node import bugs
+from onethrone.node.protocol.server import Server
 
 LINE_EVERY_S = 5.0
 GIVE_UP_S = 10.0
@@ -143,7 +142,7 @@ def explore(
             again += ["--memory", _size(memory_max)]
         result["continue"] = shlex.join(again)
     click.echo(json.dumps(result) if as_json else "\n".join(_in_words(result)))
-    return exits.of(result["valid"])
+    return exit_codes.of(result["valid"])
 
 
 def _place(jobs: int, scheduler: str | None, quiet: bool) -> Place:
@@ -237,8 +236,8 @@ class _ExplorationWatch:
         it = self.exploration
         levels, self.levels_said = it.growth[self.levels_said :], len(it.growth)
         return [
-            *[f"complete for {_orders(level.reorderings)}: {counted(level.states, 'state')}" for level in levels[-1:]],
-            f"{counted(it.states, 'state')}, {it.waiting} waiting, {counted(it.reorderings, 'reordering')} "
+            *[f"complete for {_orders(level.reorderings)}: {plural(level.states, 'state')}" for level in levels[-1:]],
+            f"{plural(it.states, 'state')}, {it.waiting} waiting, {plural(it.reorderings, 'reordering')} "
             f"at depth {it.depth}, {it.transitions / (it.seconds or 1):.0f} transitions/s, {it.memory >> 20} MB",
         ]
 
@@ -318,10 +317,10 @@ def _save(exploration: Exploration, results: Path, resumed: Path | None) -> Path
 def _in_words(result: dict[str, Any]) -> list[str]:
     bounds = result["bounds"]
     names = {"crashes": ("crash", "crashes")}
-    within = ", ".join(counted(count, *names.get(name, (name[:-1],))) for name, count in bounds.items())
+    within = ", ".join(plural(count, *names.get(name, (name[:-1],))) for name, count in bounds.items())
     orders = "every order of events" if result["every_order"] else _orders(result["reorderings"])
     if result["valid"] is False:
-        first = [result["summary"], f"The way there takes {counted(result['steps'], 'step')}."]
+        first = [result["summary"], f"The way there takes {plural(result['steps'], 'step')}."]
     elif result["complete"]:
         first = [f"Complete within these bounds: {within}; {orders}."]
         longest_s = result["longest_without_leader_s"]
@@ -336,8 +335,8 @@ def _in_words(result: dict[str, Any]) -> list[str]:
         if result["lost"]:
             first.append("The states that this command found could not be saved.")
     figures = (
-        f"{counted(result['states'], 'state')}, {counted(result['transitions'], 'transition')}, "
-        f"up to {counted(result['depth'], 'step')} deep, in {result['wall_s']:.1f} s"
+        f"{plural(result['states'], 'state')}, {plural(result['transitions'], 'transition')}, "
+        f"up to {plural(result['depth'], 'step')} deep, in {result['wall_s']:.1f} s"
     )
     last = [report_in(Path(result["run"])) or result["run"]] if "run" in result else []
     last += [f"continue: {result['continue']}"] if "continue" in result else []
@@ -348,7 +347,7 @@ def _orders(reorderings: int) -> str:
     if reorderings < 0:
         return "a part of the usual order"
     return (
-        f"the usual order, and every order with up to {counted(reorderings, 'reordering')}"
+        f"the usual order, and every order with up to {plural(reorderings, 'reordering')}"
         if reorderings
         else "the usual order"
     )

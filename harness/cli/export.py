@@ -12,17 +12,17 @@ from typing import IO
 import click
 import msgspec
 
-from checker.history import NO_JSON, History, HistoryError, Op, locate, ordered, read, why_no_json
-from checker.promises.base import Violation
-from harness import UsageError
-from harness.cli.options import RunPath, Seconds
-from harness.export.edn import edn
-from harness.export.perfetto import perfetto
-from harness.export.shiviz import shiviz
-from harness.replay.messages import Message
-from harness.results import files
-from harness.runs.unreadable import LEVELS_MAX, nests
-from harness.watch.terminal import OutputLost
+from onethrone.checker.history import NO_JSON, History, HistoryError, Op, locate, ordered, read, why_no_json
+from onethrone.checker.promises.base import Violation
+from onethrone.harness import UsageError
+from onethrone.harness.cli.options import RunPath, Seconds
+from onethrone.harness.common import files
+from onethrone.harness.common.terminal import OutputLost
+from onethrone.harness.export.edn import edn
+from onethrone.harness.export.perfetto import perfetto
+from onethrone.harness.export.shiviz import shiviz
+from onethrone.harness.replay.messages import Message
+from onethrone.harness.runs.unreadable import LEVELS_MAX, nests
 
 FORMATS = ("edn", "perfetto", "shiviz")
 _FOR_EVER = 1 << 62
@@ -71,7 +71,7 @@ def export(run: Path, form: str, out: Path | None, since: float | None, until: f
 
 
 def _perfetto(run: Path) -> Iterator[str]:
-    from harness.replay.messages import exchange
+    from onethrone.harness.replay.messages import exchange
 
     history = locate(run)
     messages: Iterable[Message] = ()
@@ -95,7 +95,7 @@ def _ops(history: History) -> Iterator[Op]:
 
 
 def _shiviz(run: Path, since: float | None, until: float | None) -> Iterator[str]:
-    from harness.replay.messages import exchange
+    from onethrone.harness.replay.messages import exchange
 
     since_ns, until_ns = (None if at is None else round(at * 1e9) for at in (since, until))
     since_ns, until_ns = since_ns or 0, _FOR_EVER if until_ns is None else until_ns

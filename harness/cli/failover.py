@@ -11,24 +11,24 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from harness import UsageError
-from harness.cli import systems
-from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
-from harness.hosts import consent
-from harness.hosts.provision import registry as provisioners
-from harness.hosts.ssh import SshTransport
-from harness.plan.hosts import HostsPlan, on_hosts
-from harness.plan.schema import Plan, system_of
-from harness.plan.settings import with_settings
-from harness.plan.trust import Trust
-from harness.results import exits
-from harness.results import folder as folders
-from harness.systems import registry
-from harness.systems.base import Ensemble, Grouped
-from harness.systems.notation import EnsembleSpec
+from onethrone.harness import UsageError
+from onethrone.harness.cli import systems
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
+from onethrone.harness.common import exit_codes
+from onethrone.harness.hosts.provision import registry as provisioners
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan.hosts import HostsPlan, on_hosts
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.plan.trust import Trust
+from onethrone.harness.results import folder as folders
+from onethrone.harness.runs import consent
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Ensemble, Grouped
+from onethrone.harness.systems.notation import EnsembleSpec
 
 if TYPE_CHECKING:
-    from harness.runs.failover.measuring import FailoverPlan
+    from onethrone.harness.experiments.failover.measuring import FailoverPlan
 
 NAME = "failover"
 """The folder of all measurements in the results."""
@@ -104,10 +104,10 @@ def failover(
       onethrone failover --hosts lab:3 --baseline results/failover/latest
       onethrone failover --resume             after a kill, a reboot, or Ctrl-C
     """
-    from harness.runs.failover import figures, words
-    from harness.runs.failover.baseline import Baseline
-    from harness.runs.failover.measuring import PAGE, Measurement, Target, check, plan_in
-    from harness.watch.progress import Progress
+    from onethrone.harness.common.progress import Progress
+    from onethrone.harness.experiments.failover import figures, words
+    from onethrone.harness.experiments.failover.baseline import Baseline
+    from onethrone.harness.experiments.failover.measuring import PAGE, Measurement, Target, check, plan_in
 
     before = None
     if baseline is not None:
@@ -144,12 +144,12 @@ def failover(
         click.echo(json.dumps(json.loads((made.path / figures.FILE).read_bytes()) | {"folder": str(made.path)}))
     else:
         click.echo(f"{words.table(found)}\n\n{made.path / PAGE}")
-    return exits.of(found.valid)
+    return exit_codes.of(found.valid)
 
 
 def _asked(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:
     """What the command line asks for.  Raises UsageError."""
-    from harness.runs.failover.measuring import FailoverPlan, Target
+    from onethrone.harness.experiments.failover.measuring import FailoverPlan, Target
 
     targets = []
     by_name = {str(ensemble): ensemble for ensemble in systems.ensembles(system)}
@@ -178,7 +178,7 @@ def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
 
 def _latest(folder: Path | None, results: Path) -> Path:
     """The folder of the measurement to go on with: the one that is named, or the one that was begun last."""
-    from harness.runs.failover.figures import FILE
+    from onethrone.harness.experiments.failover.figures import FILE
 
     place = folder or results / NAME / "latest"
     if not (place / FILE).is_file():

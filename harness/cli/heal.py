@@ -8,14 +8,13 @@ from pathlib import Path
 
 import click
 
-from harness import UsageError
-from harness.cli.options import SSH, SSH_CONFIG
-from harness.hosts.provision import registry
-from harness.hosts.provision.base import HostSpec
-from harness.hosts.ssh import SshTransport
-from harness.plan.hosts import STATE_DIRECTORY
-from harness.results import exits
-from harness.runs import signals
+from onethrone.harness import UsageError
+from onethrone.harness.cli.options import SSH, SSH_CONFIG
+from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.provision.base import HostSpec
+from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.hosts.ssh import SshTransport
 
 WORDS = {
     "gone": "{name} is undone and removed",
@@ -49,8 +48,8 @@ def heal(
       onethrone heal --hosts n1,n2,n3
       onethrone heal -F ssh_config --force
     """
-    from harness.hosts.leftovers import clean
-    from harness.hosts.ssh.remote import UNREACHABLE, Remote
+    from onethrone.harness.hosts.leftovers import clean
+    from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 
     spec = named(words, ssh_config)
     if spec.made:
@@ -76,16 +75,16 @@ def heal(
         lines += [f"{host}: nothing was left" for host, states in found.items() if not any(states.values())]
         click.echo("\n".join(lines))
     if any(states.get("stuck") for states in found.values()):
-        return exits.HARNESS_FAILED
+        return exit_codes.HARNESS_FAILED
     if any(states.get("live") for states in found.values()):
         click.echo("onethrone: hosts of a run that is at work were left alone; --force ends it", err=True)
-        return exits.WRONG_INPUT
-    return exits.VALID
+        return exit_codes.WRONG_INPUT
+    return exit_codes.VALID
 
 
 def named(words: str | None, ssh_config: Path | None) -> HostSpec:
     """The hosts of --hosts, or all that the config names.  Raises UsageError."""
-    from harness.hosts.ssh.named import named_hosts
+    from onethrone.harness.hosts.ssh.named import named_hosts
 
     if words:
         return registry.parse(words, ssh_config)

@@ -10,14 +10,14 @@ from pathlib import Path
 import click
 from msgspec.structs import replace as replace_fields
 
-from checker.counted import counted
-from harness import UsageError
-from harness.cli.heal import heal, named
-from harness.cli.options import SSH, SSH_CONFIG, TRUST
-from harness.hosts.provision import registry
-from harness.hosts.provision.base import Hosts, HostSpec, Provisioner, Standing
-from harness.hosts.ssh import SshTransport
-from harness.results import exits
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.cli.heal import heal, named
+from onethrone.harness.cli.options import SSH, SSH_CONFIG, TRUST
+from onethrone.harness.common import exit_codes
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Provisioner, Standing
+from onethrone.harness.hosts.ssh import SshTransport
 
 DIRECTORY = click.option("--dir", "directory", type=click.Path(path_type=Path), help="The folder of the hosts' files.")
 JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
@@ -66,13 +66,13 @@ def check(
       onethrone hosts check --hosts lab:3
       onethrone hosts check --plan nightly.toml
     """
-    from harness.cli.run import given_trust
-    from harness.hosts.check import render
-    from harness.hosts.cluster import check_together
-    from harness.plan import checks, toml
-    from harness.plan import schema as plans
-    from harness.plan.file import load
-    from harness.plan.hosts import host_spec, on_hosts
+    from onethrone.harness.cli.run import given_trust
+    from onethrone.harness.hosts.check import render
+    from onethrone.harness.plan import checks, toml
+    from onethrone.harness.plan import schema as plans
+    from onethrone.harness.plan.file import load
+    from onethrone.harness.plan.hosts import host_spec, on_hosts
+    from onethrone.harness.runs.cluster import check_together
 
     plan = load(plan_path, given_trust(trusted, words, ssh_config)) if plan_path else plans.Plan()
     if plan_path and not words:
@@ -94,7 +94,7 @@ def check(
         click.echo(render(reports))
         click.echo(reach.render())
     fine = all(report.usable for report in reports) and not reach.problems
-    return exits.VALID if fine else exits.WRONG_INPUT
+    return exit_codes.VALID if fine else exit_codes.WRONG_INPUT
 
 
 hosts.add_command(heal, "clean")
@@ -161,7 +161,7 @@ def show(schemes: Sequence[str], as_json: bool, key: str) -> None:
         count = len(one.hosts.names)
         used = f"in use by {', '.join(one.users)}" if one.users else "not in use"
         deleted = "" if one.directory.exists() else "  (its folder was deleted)"
-        click.echo(f"{one.directory}  {counted(count, 'host')}  {used}{deleted}")
+        click.echo(f"{one.directory}  {plural(count, 'host')}  {used}{deleted}")
     if not found:
         click.echo("no hosts are up")
 

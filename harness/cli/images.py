@@ -6,9 +6,9 @@ import json
 
 import click
 
-from harness import UsageError
-from harness.cli.hosts import JSON
-from harness.hosts.provision.images import Image, Recipe, built
+from onethrone.harness import UsageError
+from onethrone.harness.cli.hosts import JSON
+from onethrone.harness.hosts.provision.images import Image, Recipe, built
 
 
 @click.group()

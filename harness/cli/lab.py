@@ -8,9 +8,9 @@ from pathlib import Path
 
 import click
 
-from harness import UsageError
-from harness.cli.hosts import DIRECTORY, JSON, choose, end, make, nothing_here, show, standing
-from harness.hosts.provision import registry
+from onethrone.harness import UsageError
+from onethrone.harness.cli.hosts import DIRECTORY, JSON, choose, end, make, nothing_here, show, standing
+from onethrone.harness.hosts.provision import registry
 
 _SCHEME = "lab"
 

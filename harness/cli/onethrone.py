@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO, cast
 
 import click
 
-from harness import HarnessError, HostError, UnusableHosts, UsageError, unexpected
-from harness.results import exits
-from harness.results.exits import HARNESS_FAILED, VALID, WRONG_INPUT
-from harness.results.folder import left_by
-from harness.watch.terminal import EscapingStream, OutputLost
+from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, unexpected
+from onethrone.harness.common import exit_codes
+from onethrone.harness.common.exit_codes import HARNESS_FAILED, VALID, WRONG_INPUT
+from onethrone.harness.common.terminal import EscapingStream, OutputLost
+from onethrone.harness.results.folder import left_by
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -36,64 +36,83 @@ class _CommandEntry(NamedTuple):
 
 
 _ENTRIES = (
-    _CommandEntry("run", "harness.cli.run", "run", "Run a cluster on hosts, inject faults, and judge what happened."),
-    _CommandEntry("check", "harness.cli.check", "command", "Judge a history again."),
-    _CommandEntry("report", "harness.cli.report", "report", "Write a run's HTML report again."),
+    _CommandEntry(
+        "run", "onethrone.harness.cli.run", "run", "Run a cluster on hosts, inject faults, and judge what happened."
+    ),
+    _CommandEntry("check", "onethrone.harness.cli.check", "command", "Judge a history again."),
+    _CommandEntry("report", "onethrone.harness.cli.report", "report", "Write a run's HTML report again."),
     _CommandEntry(
         "simulate",
-        "harness.cli.simulate",
+        "onethrone.harness.cli.simulate",
         "simulate_command",
         "Run our election server in a simulator, a minute in a fraction of a second.",
     ),
     _CommandEntry(
         "explore",
-        "harness.cli.explore",
+        "onethrone.harness.cli.explore",
         "explore",
         "Try every order of events within bounds, on the same protocol core.",
     ),
     _CommandEntry(
         "campaign",
-        "harness.cli.campaign",
+        "onethrone.harness.cli.campaign",
         "campaign",
         "Run through the night, on hosts and in the simulator, and report in the morning.",
     ),
     _CommandEntry(
         "failover",
-        "harness.cli.failover",
+        "onethrone.harness.cli.failover",
         "failover",
         "Measure how long a cluster has no leader after a fault, and whether that got worse.",
     ),
     _CommandEntry(
         "preflight",
-        "harness.cli.preflight",
+        "onethrone.harness.cli.preflight",
         "preflight",
         "Test a cluster with six faults before it goes live.",
     ),
     _CommandEntry(
-        "replay", "harness.cli.replay", "replay", "Feed each server's recorded inputs through the protocol core again."
+        "replay",
+        "onethrone.harness.cli.replay",
+        "replay",
+        "Feed each server's recorded inputs through the protocol core again.",
     ),
     _CommandEntry(
-        "shrink", "harness.cli.shrink", "shrink_command", "Find the smallest schedule that breaks the same promise."
+        "shrink",
+        "onethrone.harness.cli.shrink",
+        "shrink_command",
+        "Find the smallest schedule that breaks the same promise.",
     ),
-    _CommandEntry("bisect", "harness.cli.bisect", "bisect", "Find the release that fixed or introduced a bug."),
     _CommandEntry(
-        "serve", "harness.cli.serve", "serve", "Show runs and campaigns in a browser, including those in progress."
+        "bisect", "onethrone.harness.cli.bisect", "bisect", "Find the release that fixed or introduced a bug."
     ),
-    _CommandEntry("export", "harness.cli.export", "export", "Export a run to another tool's format."),
+    _CommandEntry(
+        "serve",
+        "onethrone.harness.cli.serve",
+        "serve",
+        "Show runs and campaigns in a browser, including those in progress.",
+    ),
+    _CommandEntry("export", "onethrone.harness.cli.export", "export", "Export a run to another tool's format."),
     _CommandEntry(
         "compare",
-        "harness.cli.compare",
+        "onethrone.harness.cli.compare",
         "compare",
         "Compare two campaigns: failures, coverage, times without a leader.",
     ),
-    _CommandEntry("pack", "harness.cli.pack", "pack", "Pack a run into one file, to send it to somebody."),
-    _CommandEntry("unpack", "harness.cli.pack", "unpack", "Unpack a run that was packed."),
-    _CommandEntry("lab", "harness.cli.lab", "lab", "Make throw-away hosts on this machine."),
-    _CommandEntry("hosts", "harness.cli.hosts", "hosts", "Check what hosts can do; make hosts that outlive a run."),
-    _CommandEntry("heal", "harness.cli.heal", "heal", "Undo everything that runs did to your hosts."),
-    _CommandEntry("images", "harness.cli.images", "images", "Build, list and remove images for containers and VMs."),
-    _CommandEntry("system", "harness.cli.system", "system", "Check a TOML file that describes your system."),
-    _CommandEntry("completion", "harness.cli.completion", "completion", "Set up tab completion in your shell."),
+    _CommandEntry("pack", "onethrone.harness.cli.pack", "pack", "Pack a run into one file, to send it to somebody."),
+    _CommandEntry("unpack", "onethrone.harness.cli.pack", "unpack", "Unpack a run that was packed."),
+    _CommandEntry("lab", "onethrone.harness.cli.lab", "lab", "Make throw-away hosts on this machine."),
+    _CommandEntry(
+        "hosts", "onethrone.harness.cli.hosts", "hosts", "Check what hosts can do; make hosts that outlive a run."
+    ),
+    _CommandEntry("heal", "onethrone.harness.cli.heal", "heal", "Undo everything that runs did to your hosts."),
+    _CommandEntry(
+        "images", "onethrone.harness.cli.images", "images", "Build, list and remove images for containers and VMs."
+    ),
+    _CommandEntry("system", "onethrone.harness.cli.system", "system", "Check a TOML file that describes your system."),
+    _CommandEntry(
+        "completion", "onethrone.harness.cli.completion", "completion", "Set up tab completion in your shell."
+    ),
 )
 _COMMANDS = {entry.name: entry for entry in _ENTRIES}
 
@@ -109,7 +128,7 @@ class _Commands(click.Group):
         command: click.Command = getattr(importlib.import_module(module), attribute)
         _name_values(command)
         if ctx.resilient_parsing:  # a shell asks for completions
-            from harness.cli.completion import teach
+            from onethrone.harness.cli.completion import teach
 
             teach(command)
         return command
@@ -149,7 +168,7 @@ def _name_values(command: click.Command) -> None:
 
 def _print_version(ctx: click.Context, param: click.Parameter, wanted: bool) -> None:
     if wanted and not ctx.resilient_parsing:
-        from harness.results import version
+        from onethrone.harness.results import version
 
         click.echo(f"onethrone {version.full()}")
         ctx.exit()
@@ -158,7 +177,7 @@ def _print_version(ctx: click.Context, param: click.Parameter, wanted: bool) -> 
 @click.command(
     cls=_Commands,
     context_settings={"help_option_names": ["-h", "--help"], "show_default": True, "auto_envvar_prefix": "ONETHRONE"},
-    epilog=exits.HELP,
+    epilog=exit_codes.HELP,
 )
 @click.option(
     "--version",
@@ -215,7 +234,7 @@ def _failed(error: BaseException, as_json: bool) -> int:
             print(f"onethrone: its files so far are in {folder}", file=sys.stderr, flush=True)
         if as_json and text and (folder or isinstance(error, UsageError | HarnessError | click.ClickException)):
             fields: dict[str, object] = {"error": text} | ({"folder": str(folder)} if folder else {})
-            by_hosts = {exits.HOSTS_FAILED: True} if isinstance(error, HostError | UnusableHosts) else {}
+            by_hosts = {exit_codes.HOSTS_FAILED: True} if isinstance(error, HostError | UnusableHosts) else {}
             print(json.dumps(fields | by_hosts), flush=True)
     if isinstance(error, OutputLost):
         os.dup2(os.open(os.devnull, os.O_WRONLY), error.stream.fileno())  # or Python complains again at its exit

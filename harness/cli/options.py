@@ -10,10 +10,10 @@ from typing import Any
 
 import click
 
-from harness import UsageError
-from harness.hosts.ssh import SSH_TRANSPORTS
-from harness.results import files
-from harness.results.folder import is_campaign
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.hosts.ssh import SSH_TRANSPORTS
+from onethrone.harness.results.folder import is_campaign
 
 LONGEST_S = 1e9
 """The longest time that a history can hold, about: 30 years."""
@@ -101,7 +101,7 @@ class RunPath(click.Path):
             )
         if path.suffix != files.PACKED or not path.is_file() or (ctx and ctx.resilient_parsing):
             return path
-        from harness.results import packed
+        from onethrone.harness.results import packed
 
         known = packed.folder_of(path).exists()
         folder = packed.unpack(path)
@@ -112,7 +112,7 @@ class RunPath(click.Path):
 
 def dask_workers(scheduler: str, quiet: bool) -> int:
     """How many tasks the cluster of `--scheduler` runs at once.  Raises UsageError."""
-    from harness.simulator.sweep import CONNECT_S, ClusterGone, workers_of
+    from onethrone.harness.simulator.sweep import CONNECT_S, ClusterGone, workers_of
 
     waiting = f"onethrone: waiting up to {CONNECT_S} s for the scheduler at {scheduler}"
     notice = threading.Timer(NOTICE_AFTER_S, click.echo, [waiting], {"err": True})

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
-from harness.cli.options import RunPath
-from harness.results import packed
+from onethrone.harness.cli.options import RunPath
+from onethrone.harness.results import packed
 
 
 @click.command()

@@ -8,17 +8,17 @@ from pathlib import Path
 import click
 import msgspec
 
-from harness.cli import systems
-from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
-from harness.cli.run import given_trust, source_plan
-from harness.hosts import consent
-from harness.hosts.ssh import SshTransport
-from harness.plan import checks
-from harness.plan.hosts import host_spec
-from harness.plan.schema import system_of
-from harness.plan.settings import with_settings
-from harness.results import exits
-from harness.results import folder as folders
+from onethrone.harness.cli import systems
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
+from onethrone.harness.cli.run import given_trust, source_plan
+from onethrone.harness.common import exit_codes
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.schema import system_of
+from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.results import folder as folders
+from onethrone.harness.runs import consent
 
 NAME = "preflight"
 
@@ -79,8 +79,8 @@ def preflight(
     the leader; cut off a follower; stop a follower from hearing the leader; kill all servers at once.  It takes a few
     minutes.
     """
-    from harness.runs import preflight as flights
-    from harness.watch.progress import Progress
+    from onethrone.harness.common.progress import Progress
+    from onethrone.harness.experiments import preflight as flights
 
     plan, said = source_plan(plan_path, None, hosts, given_trust(trusted, hosts, ssh_config, system))
     reached = msgspec.structs.replace(
@@ -107,4 +107,4 @@ def preflight(
         click.echo(f"{flights.table(found)}\n\n{outcome.folder.report}")
     if outcome.repair:
         click.echo(outcome.repair, err=as_json)
-    return exits.of(found.valid, failed=bool(outcome.failure or outcome.repair))
+    return exit_codes.of(found.valid, failed=bool(outcome.failure or outcome.repair))

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import click
 
-from harness import UsageError
-from harness.cli.options import RunPath
-from harness.results import exits
+from onethrone.harness import UsageError
+from onethrone.harness.cli.options import RunPath
+from onethrone.harness.common import exit_codes
 
 
 @click.command()
@@ -56,8 +56,8 @@ def replay(
 
     With --bug none, the first difference is where the correct core behaves differently.
     """
-    from harness.replay.run import known_bug, replay_run
-    from harness.replay.walk import Bound, walk
+    from onethrone.harness.replay.run import known_bug, replay_run
+    from onethrone.harness.replay.walk import Bound, walk
 
     core = known_bug(bug)
     if step or since or until or whole:
@@ -77,7 +77,7 @@ def replay(
             say=click.echo,
             ask=input if on_terminal else None,
         )
-        return exits.VALID if same else exits.INVALID
+        return exit_codes.VALID if same else exit_codes.INVALID
 
     result = replay_run(run, server, core)
     if as_json:
@@ -86,7 +86,7 @@ def replay(
         for line in result.lines():
             click.echo(line)
     if result.differences or result.verdict_same is False:
-        return exits.INVALID
+        return exit_codes.INVALID
     if result.damaged:
-        return exits.WRONG_INPUT
-    return exits.UNKNOWN if result.missing else exits.VALID
+        return exit_codes.WRONG_INPUT
+    return exit_codes.UNKNOWN if result.missing else exit_codes.VALID

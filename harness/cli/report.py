@@ -7,13 +7,13 @@ from pathlib import Path
 
 import click
 
-from checker.history import HistoryError, locate
-from harness import UsageError
-from harness.cli.options import RunPath
-from harness.report.page import write_report
-from harness.results import files
-from harness.results import folder as folders
-from harness.results.rerun import report_path, rerun_command
+from onethrone.checker.history import HistoryError, locate
+from onethrone.harness import UsageError
+from onethrone.harness.cli.options import RunPath
+from onethrone.harness.common import files
+from onethrone.harness.common.rerun import report_path, rerun_command
+from onethrone.harness.report.page import write_report
+from onethrone.harness.results import folder as folders
 
 
 @click.command()
@@ -46,7 +46,7 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
     PATH is a run's folder, a bare history.jsonl, or a campaign's folder.  A run's history is judged again.  The exit
     code says only whether the report was written.
     """
-    from checker.verdict import check
+    from onethrone.checker.verdict import check
 
     if group is not None and form == "md":
         raise UsageError("Markdown has no timeline", where="--group", remedy="Leave out --group or --to md.")
@@ -77,7 +77,7 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
 
 def _of_campaign(folder: Path, out: Path | None, group: str | None, as_json: bool) -> None:
     """Write a campaign's report again, in its folder.  Raises UsageError, OSError."""
-    from harness.campaign.report import write
+    from onethrone.harness.campaign.report import write
 
     if out is not None or group is not None:
         raise UsageError(
@@ -92,9 +92,9 @@ def _of_campaign(folder: Path, out: Path | None, group: str | None, as_json: boo
 
 def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
     """Print the Markdown, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
-    from checker.verdict import check
-    from harness.campaign.markdown import of_night
-    from harness.report.markdown import of_run
+    from onethrone.checker.verdict import check
+    from onethrone.harness.campaign.markdown import of_night
+    from onethrone.harness.report.markdown import of_run
 
     text = of_night(path) if folders.is_campaign(path) else of_run(path, check(path))
     if out is not None:

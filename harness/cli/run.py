@@ -10,23 +10,24 @@ from pathlib import Path
 import click
 import msgspec
 
-from checker.counted import counted
-from harness import UsageError
-from harness.cli import systems
-from harness.cli.durations import Duration
-from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST, RunPath
-from harness.hosts import consent
-from harness.hosts.provision import registry as provisioners
-from harness.hosts.provision.base import HostSpec
-from harness.hosts.ssh import SshTransport
-from harness.plan import checks, toml, trust
-from harness.plan import schema as plans
-from harness.plan.file import load, read
-from harness.plan.hosts import on_hosts
-from harness.plan.settings import with_settings
-from harness.results import exits, run_op
-from harness.results import folder as folders
-from nemesis.schedule import SEED_MAX
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.cli import systems
+from onethrone.harness.cli.durations import Duration
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST, RunPath
+from onethrone.harness.common import exit_codes
+from onethrone.harness.hosts.provision import registry as provisioners
+from onethrone.harness.hosts.provision.base import HostSpec
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.plan import checks, toml, trust
+from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan.file import load, read
+from onethrone.harness.plan.hosts import on_hosts
+from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results import run_op
+from onethrone.harness.runs import consent
+from onethrone.nemesis.schedule import SEED_MAX
 
 
 @click.command()
@@ -129,8 +130,8 @@ def run(
       onethrone run --schedule results/latest
       onethrone run --schedule results/latest --hosts lab:5 --kinds kill,pause
     """
-    from harness.runs.run import carry_out
-    from harness.watch.progress import Progress
+    from onethrone.harness.common.progress import Progress
+    from onethrone.harness.runs.run import carry_out
 
     schedule = folders.meant(schedule) if schedule is not None else None  # `latest` may move while we read
     stance = given_trust(trusted, hosts, ssh_config, system)
@@ -191,11 +192,11 @@ def _reached(plan: plans.Plan, ssh_config: Path | None, ssh: SshTransport | None
 
 def _dry_run(plan: plans.Plan, as_json: bool, foreign: bool) -> int:
     """Print what a run would do; as JSON the schedule, as --schedule takes it."""
-    from harness.runs import dry_run
+    from onethrone.harness.runs import dry_run
 
     found = dry_run.dry_run(plan, foreign=foreign)
     click.echo(found.schedule.to_json() if as_json else found.text)
-    return exits.VALID
+    return exit_codes.VALID
 
 
 def _untrusted(
@@ -213,7 +214,7 @@ def _untrusted(
 
 def _dry_run_unloaded(untrusted: trust.Untrusted, schedule: Path | None, as_json: bool) -> int:
     """The same for a foreign plan whose system cannot be made without running what the plan brings."""
-    from harness.runs import dry_run
+    from onethrone.harness.runs import dry_run
 
     plan = read(untrusted.path)
     if schedule is not None:
@@ -222,7 +223,7 @@ def _dry_run_unloaded(untrusted: trust.Untrusted, schedule: Path | None, as_json
     if as_json and found is None:
         raise untrusted
     click.echo(found.to_json() if as_json and found else text)
-    return exits.VALID
+    return exit_codes.VALID
 
 
 def given_trust(trusted: bool, hosts: str | None, ssh_config: Path | None, system: str | None = None) -> trust.Trust:
@@ -260,9 +261,7 @@ def source_plan(
             plan = plan.replace(name="")  # of the folder of simulated runs
         said.append(f"the plan is {beside}, with the hosts {hosts}")
     if left_out:
-        said.append(
-            f"the plan's {left_out} left out: --hosts gives only {counted(len(plans.host_names(plan)), 'host')}"
-        )
+        said.append(f"the plan's {left_out} left out: --hosts gives only {plural(len(plans.host_names(plan)), 'host')}")
     return plan, said
 
 

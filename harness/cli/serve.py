@@ -8,9 +8,9 @@ from pathlib import Path
 
 import click
 
-from harness import UsageError
-from harness.cli.options import RESULTS
-from harness.runs import signals
+from onethrone.harness import UsageError
+from onethrone.harness.cli.options import RESULTS
+from onethrone.harness.common import signals
 
 
 @click.command()
@@ -29,7 +29,7 @@ def serve(results: Path, host: str, port: int) -> None:
       onethrone serve
       onethrone serve --results nightly --port 8080
     """
-    from harness.serve.server import ResultsServer
+    from onethrone.harness.serve.server import ResultsServer
 
     if results.is_file():
         raise UsageError(

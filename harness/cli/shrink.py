@@ -19,24 +19,23 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from checker.counted import counted
-from checker.names import current
-from harness import UsageError
-from harness.cli.durations import Duration
-from harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
-from harness.cli.run import schedule_file
-from harness.hosts import consent
-from harness.plan import schema as plans
-from harness.plan.schema import Plan
-from harness.results import exits
-from harness.results.explained import Explained
-from harness.results.extras import optional, report_in
-from harness.runs import signals
-from nemesis import schedule as schedules
+from onethrone.checker.names import current
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.cli.durations import Duration
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
+from onethrone.harness.cli.run import schedule_file
+from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.explained import Explained
+from onethrone.harness.results.extras import optional, report_in
+from onethrone.harness.runs import consent
+from onethrone.nemesis import schedule as schedules
 
 if TYPE_CHECKING:
-    from harness.results.folder import RunFolder
-    from harness.shrink import Shrunk
+    from onethrone.harness.results.folder import RunFolder
+    from onethrone.harness.shrink import Shrunk
 
 NAME = "shrunk"
 
@@ -108,9 +107,9 @@ def shrink_command(
       onethrone shrink results/latest
       onethrone shrink results/latest --budget 2h --out small
     """
-    from harness.results import folder as folders
-    from harness.shrink import NotReproduced, shrink
-    from harness.simulator.source_run import given
+    from onethrone.harness.results import folder as folders
+    from onethrone.harness.shrink import NotReproduced, shrink
+    from onethrone.harness.simulator.source_run import given
 
     def say(text: str) -> None:
         if not quiet:
@@ -159,8 +158,8 @@ def shrink_command(
         click.echo(json.dumps(told | ({"explained": msgspec.to_builtins(explained)} if explained else {})))
     else:
         click.echo(
-            f"{counted(shrunk.faults_before, 'fault')} -> {shrunk.faults}: {shrunk.promise} is broken on "
-            f"{shrunk.servers} servers, after {counted(shrunk.runs, 'run')} in {shrunk.took_s:g} s"
+            f"{plural(shrunk.faults_before, 'fault')} -> {shrunk.faults}: {shrunk.promise} is broken on "
+            f"{shrunk.servers} servers, after {plural(shrunk.runs, 'run')} in {shrunk.took_s:g} s"
         )
         click.echo(shrunk.story)
         for line in explained.in_words() if explained else ():
@@ -168,7 +167,7 @@ def shrink_command(
         click.echo(report_in(shrunk.folder) or shrunk.folder)
         click.echo(f"test:  {shrunk.test}")
         click.echo(f"again: onethrone simulate --schedule {shlex.quote(str(shrunk.folder))}")
-    return exits.HARNESS_FAILED if shrunk.interrupted else exits.VALID
+    return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
 
 
 def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
@@ -179,7 +178,7 @@ def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
         print(f"onethrone: its files so far are in {folder}", file=sys.stderr)
     if as_json:
         click.echo(json.dumps({"error": str(error), **kept}))
-    return exits.UNKNOWN
+    return exit_codes.UNKNOWN
 
 
 def _link_or_discard(made: RunFolder) -> None:
@@ -195,9 +194,9 @@ def _has_files(folder: Path) -> bool:
 
 def _explained(shrunk: Shrunk, jobs: int) -> Explained | None:
     """Why the smallest case fails; None where the search was interrupted, or this is."""
-    from harness.simulator.branching import RunRecipe
-    from harness.simulator.explain import explain_if_possible
-    from harness.simulator.source_run import given
+    from onethrone.harness.simulator.branching import RunRecipe
+    from onethrone.harness.simulator.explain import explain_if_possible
+    from onethrone.harness.simulator.source_run import given
 
     if shrunk.interrupted:
         return None
@@ -210,10 +209,10 @@ def _explained(shrunk: Shrunk, jobs: int) -> Explained | None:
 
 def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
     """The plan of a run that the simulator cannot repeat; None if it can, or if there is no plan."""
-    from harness.plan import checks
-    from harness.plan.file import load, read
-    from harness.plan.trust import Trust
-    from harness.systems import registry
+    from onethrone.harness.plan import checks
+    from onethrone.harness.plan.file import load, read
+    from onethrone.harness.plan.trust import Trust
+    from onethrone.harness.systems import registry
 
     file = (run if run.is_dir() else run.parent) / "plan.toml"
     if not file.is_file():
@@ -227,8 +226,8 @@ def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
 
 def _limited(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
     """The plan with the limits of the options.  Raises UsageError if the run's schedule exceeds them."""
-    from harness.plan import checks
-    from harness.runs.scheduling import given_schedule
+    from onethrone.harness.plan import checks
+    from onethrone.harness.runs.scheduling import given_schedule
 
     if not (max_down or never):
         return plan
@@ -254,8 +253,8 @@ def _on_hosts(
     say: Callable[[str], None],
     as_json: bool,
 ) -> int:
-    from harness.shrink.on_hosts import shrink_on_hosts
-    from harness.simulator.source_run import broken_in
+    from onethrone.harness.experiments.shrink import shrink_on_hosts
+    from onethrone.harness.simulator.source_run import broken_in
 
     schedule = schedules.load(schedule_file(run))
     broken = broken_in((run if run.is_dir() else run.parent) / "results.json") or ()
@@ -268,11 +267,11 @@ def _on_hosts(
     if as_json:
         click.echo(json.dumps({**msgspec.to_builtins(shrunk, enc_hook=str), "schedule": str(folder / "schedule.json")}))
     else:
-        faults, runs = counted(shrunk.faults_before, "fault"), counted(shrunk.runs, "run")
+        faults, runs = plural(shrunk.faults_before, "fault"), plural(shrunk.runs, "run")
         click.echo(f"{faults} -> {shrunk.faults}: {shrunk.promise} is broken, after {runs} in {shrunk.took_s:g} s")
         click.echo(report_in(folder / "failing") or folder / "failing")
         click.echo(f"again: onethrone run --schedule {shlex.quote(str(folder))}")
-    return exits.HARNESS_FAILED if shrunk.interrupted else exits.VALID
+    return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
 
 
 class _Interrupt:

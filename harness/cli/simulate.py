@@ -13,28 +13,28 @@ from typing import Any
 import click
 import msgspec
 
-from checker.counted import counted
-from harness import HarnessError, UsageError
-from harness.cli.durations import Duration
-from harness.cli.options import RESULTS, RunPath, dask_workers
-from harness.results import exits
-from harness.results import folder as folders
-from harness.results.explained import Explained
-from harness.results.extras import report_in
-from harness.results.rerun import rerun_command
-from harness.simulator import ensembles, summary
-from harness.simulator.branching import RunRecipe
-from harness.simulator.bug_names import check_bug
-from harness.simulator.catalogue import SIZES, Found, find, planted, search
-from harness.simulator.clock import SECOND
-from harness.simulator.guided.search import RUNS
-from harness.simulator.knobs import Branch, draw_knobs
-from harness.simulator.progress import SeedsProgress
-from harness.simulator.simulated_run import SimulatedRun
-from harness.simulator.source_run import Given
-from harness.simulator.source_run import given as given_by
-from harness.simulator.sweep import Sweep, SweepSpec, SweepTally, counts_as, wilson
-from nemesis.schedule import SEED_MAX, ScheduleError
+from onethrone.checker.plural import plural
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.cli.durations import Duration
+from onethrone.harness.cli.options import RESULTS, RunPath, dask_workers
+from onethrone.harness.common import exit_codes
+from onethrone.harness.common.bug_names import check_bug
+from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results.explained import Explained
+from onethrone.harness.results.extras import report_in
+from onethrone.harness.simulator import ensembles, summary
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.catalogue import SIZES, Found, find, planted, search
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.guided.search import RUNS
+from onethrone.harness.simulator.knobs import Branch, draw_knobs
+from onethrone.harness.simulator.progress import SeedsProgress
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.harness.simulator.source_run import Given
+from onethrone.harness.simulator.source_run import given as given_by
+from onethrone.harness.simulator.sweep import Sweep, SweepSpec, SweepTally, counts_as, wilson
+from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
 
 KEPT_MAX = 10
 """Folders of failing seeds that a sweep keeps; the others are named, with the command that repeats them."""
@@ -172,7 +172,7 @@ def simulate_command(
             numbers = range(SEED_MAX) if seeds is None else _seeds(seeds)
             found = search(spec, numbers, workers, progress.say, sizes, guided)
             click.echo(json.dumps(found.to_json()) if as_json else found.summary)
-            return exits.of(found.valid)
+            return exit_codes.of(found.valid)
         return _many(keeper, given, seeds, until, workers, scheduler or "", progress, as_json)
     except ScheduleError as error:
         raise UsageError(str(error)) from None
@@ -201,9 +201,9 @@ def _one_bug(keeper: _Keeper, sizes: Sequence[int], progress: SeedsProgress, as_
         progress.say(f"looking for {keeper.spec.bug} by guided search; this may take a few minutes")
     found = find(keeper.spec, range(SEED_MAX), sizes)
     if found.recipe is None:
-        text = f"{found.bug} broke no {found.promise} in {counted(found.runs, 'run')}, {found.took_s:.1f} s of a core"
+        text = f"{found.bug} broke no {found.promise} in {plural(found.runs, 'run')}, {found.took_s:.1f} s of a core"
         click.echo(json.dumps(Found((found,)).to_json()) if as_json else text)
-        return exits.of("unknown")
+        return exit_codes.of("unknown")
     progress.say(f"{found.in_words} of a core")
     keeper.spec = keeper.spec._replace(servers=found.servers)
     return _one(keeper, found.recipe if found.guided else keeper.recipe(found.recipe.seed), as_json)
@@ -241,10 +241,10 @@ def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
             click.echo(f"  {failure.strip().splitlines()[-1]}")
         for line in explained.in_words() if explained else ():
             click.echo(line)
-        click.echo(f"{run.seconds:.1f} simulated seconds, {counted(run.messages, 'message')}, in {wall_s:.2f} s")
+        click.echo(f"{run.seconds:.1f} simulated seconds, {plural(run.messages, 'message')}, in {wall_s:.2f} s")
         click.echo(report_in(folder) or folder)
         click.echo(f"again: {keeper.command(seed, folder)}")
-    return exits.of(run.valid)
+    return exit_codes.of(run.valid)
 
 
 class _Keeper:
@@ -304,13 +304,13 @@ class _Keeper:
         """Why a kept run failed; None: it did not, or nobody wants to know."""
         if run.valid is not False or not self._explaining:
             return None
-        from harness.simulator.explain import explain_if_possible
+        from onethrone.harness.simulator.explain import explain_if_possible
 
         return explain_if_possible(recipe, run, folder, self._explaining)
 
     def command(self, seed: int, folder: Path | None) -> str:
         """What repeats the seed.  A run that a guided search found is repeated from its folder, if it has one."""
-        from harness.simulator.repeat import command
+        from onethrone.harness.simulator.repeat import command
 
         spec, given, path = self.spec, self._given, self._schedule_path
         if spec.guided and folder is not None:
@@ -344,7 +344,7 @@ def _many(
         workers = dask_workers(scheduler, progress.quiet)
     sweep = Sweep(keeper.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
     if keeper.spec.guided:
-        progress.say(f"each seed is a guided search of up to {counted(RUNS, 'run')}")
+        progress.say(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
     progress.begin(len(numbers) if isinstance(numbers, range) else None, until_s)
     try:
         tally = sweep.run()
@@ -353,7 +353,7 @@ def _many(
     kept = _keep_failing(keeper, tally)
     result = _result(keeper, given, tally, kept, workers)
     click.echo(json.dumps(result) if as_json else summary.in_words(result))
-    return exits.of(tally.valid)
+    return exit_codes.of(tally.valid)
 
 
 def _keep_failing(keeper: _Keeper, tally: SweepTally) -> dict[int, Path]:
@@ -378,7 +378,7 @@ def _keep_failing(keeper: _Keeper, tally: SweepTally) -> dict[int, Path]:
 
 
 def _result(keeper: _Keeper, given: Given, tally: SweepTally, kept: dict[int, Path], workers: int) -> dict[str, Any]:
-    from harness.simulator import marks
+    from onethrone.harness.simulator import marks
 
     spec = keeper.spec
     runs = tally.runs

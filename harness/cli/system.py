@@ -8,18 +8,18 @@ from pathlib import Path
 
 import click
 
-from checker.counted import counted
-from harness import UsageError
-from harness.cli import systems
-from harness.cli.durations import Duration
-from harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of
-from harness.results import exits, files
-from harness.systems import notation
-from harness.systems.base import System
-from harness.systems.described.description import read
-from harness.systems.described.here import HOST, started
-from harness.systems.described.system import Described
-from harness.systems.described.trial import Trial, Understood
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.cli import systems
+from onethrone.harness.cli.durations import Duration
+from onethrone.harness.common import exit_codes, files
+from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of
+from onethrone.harness.systems import notation
+from onethrone.harness.systems.base import System
+from onethrone.harness.systems.described.description import read
+from onethrone.harness.systems.described.here import HOST, started
+from onethrone.harness.systems.described.system import Described
+from onethrone.harness.systems.described.trial import Trial, Understood
 
 SHOWN_MAX = 50
 """Maximum number of lines of the log that are shown; all are counted."""
@@ -70,7 +70,7 @@ def check(name: str, log_path: Path | None, server: int, start_s: float | None) 
             click.echo(line)
     elif log_path is None:
         click.echo("no pattern was tried: give a log with --log, or start a server with --start 10s")
-        return exits.VALID
+        return exit_codes.VALID
     return _explain(Trial(under_test, host, hosts), text)
 
 
@@ -83,7 +83,7 @@ def _explain(trial: Trial, text: str) -> int:
         if shown <= SHOWN_MAX:
             click.echo(_line(understood))
     if shown > SHOWN_MAX:
-        click.echo(f"  ... and {counted(shown - SHOWN_MAX, 'more line')}")
+        click.echo(f"  ... and {plural(shown - SHOWN_MAX, 'more line')}")
     for key, pattern in trial.unmatched():
         click.echo(f"never matched: [says] {key}: {' ... then '.join(pattern.strip().splitlines())}")
     if not shown and text:
@@ -92,7 +92,7 @@ def _explain(trial: Trial, text: str) -> int:
             click.echo(f"    {line[:LINE_SHOWN]}")
     if not leaders:
         click.echo("no line shows a leader")
-    return exits.VALID if leaders else exits.UNKNOWN
+    return exit_codes.VALID if leaders else exit_codes.UNKNOWN
 
 
 def _text(log: Path) -> str:

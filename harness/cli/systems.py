@@ -9,11 +9,11 @@ from pathlib import Path
 import click
 import msgspec
 
-from harness import UsageError
-from harness.plan.schema import Plan
-from harness.plan.settings import with_settings
-from harness.systems import notation, registry
-from harness.systems.notation import EnsembleSpec, SystemSpec
+from onethrone.harness import UsageError
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.notation import EnsembleSpec, SystemSpec
 
 OPTION = "--system"
 

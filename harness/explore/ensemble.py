@@ -31,7 +31,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from harness.explore.local import (
+from onethrone.harness.explore.local import (
     ACCEPTED,
     ACKNOWLEDGED,
     CLOSE,
@@ -53,12 +53,12 @@ from harness.explore.local import (
     LocalStep,
     LocalSteps,
 )
-from harness.explore.numbering import MS, PAST
-from harness.simulator.run import address_of
-from harness.simulator.simulated_run import SimulatorSettings
-from node.config import Config, Member
-from node.protocol.messages import ELECTION, QUORUM
-from node.protocol.server import Server
+from onethrone.harness.explore.numbering import MS, PAST
+from onethrone.harness.simulator.run import address_of
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.node.config import Config, Member
+from onethrone.node.protocol.messages import ELECTION, QUORUM
+from onethrone.node.protocol.server import Server
 
 SETTINGS = SimulatorSettings(swarm=False)
 

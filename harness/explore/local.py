@@ -18,11 +18,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from harness.explore.numbering import CONN, NOW, key, number_of, renumbered
-from node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
-from node.config import Config
-from node.protocol.core import BROADCAST, DISCOVERY
-from node.protocol.events import (
+from onethrone.harness.explore.numbering import CONN, NOW, key, number_of, renumbered
+from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
+from onethrone.node.config import Config
+from onethrone.node.protocol.core import BROADCAST, DISCOVERY
+from onethrone.node.protocol.events import (
     Accepted,
     ClientRequest,
     Connected,
@@ -38,9 +38,9 @@ from node.protocol.events import (
     Send,
     TimerDue,
 )
-from node.protocol.messages import LOOKING, Notification
-from node.protocol.server import Server
-from node.wire import packets
+from onethrone.node.protocol.messages import LOOKING, Notification
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire import packets
 
 START, TIMER, CONNECTED, ACCEPTED, MESSAGE, LOST, WRITE, LATER, DIES, CUT, HEAL = range(11)
 """Kinds of events: (START,), (TIMER, name), (CONNECTED, label), (ACCEPTED, peer, port, message), (MESSAGE, label,

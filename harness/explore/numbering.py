@@ -21,10 +21,10 @@ from typing import Any, Final
 
 import msgspec
 
-from node.config import Config
-from node.protocol.messages import Notification, QuorumPacket, Value
-from node.protocol.quorums import Hierarchical, Majority
-from node.protocol.votes import Ballot, Vote
+from onethrone.node.config import Config
+from onethrone.node.protocol.messages import Notification, QuorumPacket, Value
+from onethrone.node.protocol.quorums import Hierarchical, Majority
+from onethrone.node.protocol.votes import Ballot, Vote
 
 MS: Final = 1_000_000
 NOW: Final = 1 << 52

@@ -15,26 +15,26 @@ from typing import Any
 
 import msgspec
 
-from checker.verdict import Verdict
-from harness import HarnessError
-from harness.explore.ensemble import DIVIDED, SETTINGS, Ensembles, State, Way
-from harness.explore.local import ACCEPTED, CUT, DIAL, DIES, GONE, LATER, START, WRITE, LocalEvent, told_as
-from harness.explore.numbering import MS
-from harness.explore.waiting import STEPS_MAX
-from harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
-from harness.report import report_run
-from harness.results import verdict_file
-from harness.simulator.recorder import MemoryRecorder
-from harness.simulator.run import judge, run_value
-from harness.workloads.registers import ranges
-from nemesis import grudges
-from nemesis.faults import Fault, Resolved
-from nemesis.schedule import Schedule
-from node.agent.agent import code_version
-from node.agent.journal import Journal
-from node.agent.storage import STORAGE_EFFECTS, Disk
-from node.protocol.events import Dial, Durable, Effect, Reply, Report
-from node.protocol.server import Server
+from onethrone.checker.verdict import Verdict
+from onethrone.harness import HarnessError
+from onethrone.harness.explore.ensemble import DIVIDED, SETTINGS, Ensembles, State, Way
+from onethrone.harness.explore.local import ACCEPTED, CUT, DIAL, DIES, GONE, LATER, START, WRITE, LocalEvent, told_as
+from onethrone.harness.explore.numbering import MS
+from onethrone.harness.explore.waiting import STEPS_MAX
+from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
+from onethrone.harness.report import report_run
+from onethrone.harness.results import verdict_file
+from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.run import judge, run_value
+from onethrone.harness.workloads.registers import ranges
+from onethrone.nemesis import grudges
+from onethrone.nemesis.faults import Fault, Resolved
+from onethrone.nemesis.schedule import Schedule
+from onethrone.node.agent.agent import code_version
+from onethrone.node.agent.journal import Journal
+from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk
+from onethrone.node.protocol.events import Dial, Durable, Effect, Reply, Report
+from onethrone.node.protocol.server import Server
 
 NAME = "explored"
 """The name of every run that an exploration keeps, and so of the folder that it is kept in."""

@@ -11,7 +11,7 @@ with one reordering, with two ...; and when no state is left, for every order.
     few states are also followed on the way there.
 3.  What looks wrong is given to `confirm`, which judges the run.  If no promise is broken, the search goes on.
 4.  `save` writes all that the search knows, and `load` goes on with it, on any number of shards.  Python's pickle does
-    both, and can run anything.  So the file has a checksum, and this user's seal on that (`harness.results.origin`).
+    both, and can run anything.  So the file has a checksum, and this user's seal on that (`harness.common.origin`).
 
 How likely is it that a state was taken for another one?  With n states, less than n^2 / 2^65: one in four million for
 three million states.  For the states of single servers, which are far fewer, it is n^2 / 2^61.
@@ -26,12 +26,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
-from harness import HarnessError, UsageError
-from harness.explore.ensemble import USUAL, Ensembles, State
-from harness.explore.shard import ASKED_MAX, SHARED, Holding, Mail, Shard, Suspicion, memory, version
-from harness.explore.waiting import CONVERGENCE_MS, NEVER_MS, STEPS_MAX, follow
-from harness.explore.workers import Shards, in_this_process
-from harness.results import files, origin
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common import files, origin
+from onethrone.harness.explore.ensemble import USUAL, Ensembles, State
+from onethrone.harness.explore.shard import ASKED_MAX, SHARED, Holding, Mail, Shard, Suspicion, memory, version
+from onethrone.harness.explore.waiting import CONVERGENCE_MS, NEVER_MS, STEPS_MAX, follow
+from onethrone.harness.explore.workers import Shards, in_this_process
 
 ROUND = 1_000
 """Maximum number of states that a shard looks at in one round.  Between rounds the search can be stopped."""

@@ -26,10 +26,10 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from harness.explore.ensemble import SETTINGS, Ensembles, State, Way
-from harness.explore.queue import IN_MEMORY, StateQueue
-from harness.explore.waiting import NEVER_MS, follow, passed_ms, trouble_after
-from node.agent.agent import code_version
+from onethrone.harness.explore.ensemble import SETTINGS, Ensembles, State, Way
+from onethrone.harness.explore.queue import IN_MEMORY, StateQueue
+from onethrone.harness.explore.waiting import NEVER_MS, follow, passed_ms, trouble_after
+from onethrone.node.agent.agent import code_version
 
 ASKED_MAX = 20_000
 """Maximum number of waits that a shard asks about at once.  All at once took a third of all memory."""

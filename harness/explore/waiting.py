@@ -10,9 +10,9 @@ Nor is all well for good when the search has nothing left to do in a state: `tro
 
 from __future__ import annotations
 
-from harness.explore.ensemble import Ensembles, State, Way
-from harness.explore.local import LATER
-from harness.explore.numbering import MS
+from onethrone.harness.explore.ensemble import Ensembles, State, Way
+from onethrone.harness.explore.local import LATER
+from onethrone.harness.explore.numbering import MS
 
 CONVERGENCE_MS = 9_000
 """The bound of the promise `convergence`, with the settings of `harness.explore.ensemble`."""

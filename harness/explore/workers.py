@@ -18,11 +18,11 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import CancelledError
 from typing import Any, TypeVar
 
-from harness import UsageError
-from harness.explore.ensemble import Ensembles
-from harness.explore.shard import Shard, version
-from harness.runs import signals
-from harness.simulator.sweep import connect
+from onethrone.harness import UsageError
+from onethrone.harness.common import signals
+from onethrone.harness.explore.ensemble import Ensembles
+from onethrone.harness.explore.shard import Shard, version
+from onethrone.harness.simulator.sweep import connect
 
 CALL_S = 600.0
 """Maximum seconds for one call of a shard.  A round takes about one."""

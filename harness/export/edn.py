@@ -20,7 +20,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from checker.history import Op
+from onethrone.checker.history import Op
 
 _KEYWORD = re.compile(r"[A-Za-z*!_?$%&=<>][A-Za-z0-9*!_?$%&=<>.+-]*")
 """Words that every reader of EDN takes as a keyword.  The format allows a few more, with rules of their own."""

@@ -31,9 +31,9 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from checker.history import Op, ordered
-from checker.promises.base import Violation
-from harness.replay.messages import Message
+from onethrone.checker.history import Op, ordered
+from onethrone.checker.promises.base import Violation
+from onethrone.harness.replay.messages import Message
 
 RUN, SERVERS, FAULTS, MESSAGES, CLIENTS = 1, 2, 3, 4, 5
 _PROCESSES = {RUN: "run", SERVERS: "servers", FAULTS: "faults", MESSAGES: "messages", CLIENTS: "clients"}

@@ -24,9 +24,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from checker.history import Op
-from harness.replay.messages import Message
-from harness.report.columns import visible
+from onethrone.checker.history import Op
+from onethrone.harness.replay.messages import Message
+from onethrone.harness.report.columns import visible
 
 HEADER = "(?<host>\\S+) (?<clock>\\{\\S*\\}) (?<time>\\S+) (?<event>.*)\n\n"
 _ARRIVAL, _STATE, _SENDING = 0, 1, 2

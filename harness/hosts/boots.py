@@ -10,9 +10,9 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from harness import HostError
-from harness.hosts.root import SharedFolder
-from harness.hosts.ssh.remote import UNREACHABLE, Remote
+from onethrone.harness import HostError
+from onethrone.harness.hosts.root import SharedFolder
+from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 
 DEADLINE_S = 600.0
 """Maximum seconds for a host to boot.  Without KVM a virtual machine takes minutes on a busy machine."""

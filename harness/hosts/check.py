@@ -15,16 +15,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
-from checker.counted import counted
-from harness import HostError, UsageError
-from harness.hosts import own_clock, root
-from harness.hosts.ssh import SshTransport
-from harness.hosts.ssh.connection import SESSIONS_MAX
-from harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
-from harness.plan.hosts import STATE_DIRECTORY
-from harness.runs import signals
-from nemesis.faults import KINDS
-from nemesis.injector import abilities as probe
+from onethrone.checker.plural import plural
+from onethrone.harness import HostError, UsageError
+from onethrone.harness.common import signals
+from onethrone.harness.hosts import own_clock, root
+from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.injector import abilities as probe
 
 PYTHON_MIN = (3, 9)
 DISK_FREE_MIN_BYTES = 1 << 30
@@ -163,7 +163,7 @@ def _look(remote: Remote, report: HostReport, directory: str) -> None:
     sessions = remote.count_sessions(SESSIONS_MAX)
     if sessions < SESSIONS_MAX:
         remedy = f"Set MaxSessions to 10 in the host's sshd_config ({SESSIONS_MAX} at least)."
-        found("lacking", f"sshd allows only {counted(sessions, 'session')} at once", remedy)
+        found("lacking", f"sshd allows only {plural(sessions, 'session')} at once", remedy)
     else:
         found("fine", f"sshd allows {SESSIONS_MAX} sessions at once")
 

@@ -12,8 +12,8 @@ import tarfile
 import zlib
 from pathlib import Path
 
-from harness import HostError
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness import HostError
+from onethrone.harness.hosts.ssh.remote import Remote
 
 MAX_BYTES = 48 << 20
 ARCHIVE_MAX_BYTES = MAX_BYTES + (8 << 20)

@@ -36,7 +36,7 @@ from collections import deque
 from operator import itemgetter
 from typing import NamedTuple
 
-from harness import HarnessError
+from onethrone.harness import HarnessError
 
 DRIFT = 500e-6
 """How far two clocks may run apart, as a fraction: the kernel steers CLOCK_MONOTONIC by at most this much."""

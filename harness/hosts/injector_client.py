@@ -1,7 +1,7 @@
 """The controller's side of one host's injector: a resident program on the host, asked through one SSH channel.
 
     injector = Injector(remote, "/run/onethrone", lease_s=30, on_lines=..., on_event=...)
-    injector.start(build("nemesis.injector"))
+    injector.start(build("onethrone.nemesis.injector"))
     injector.request("start", server={...}).expect()
 
 The model.  An `Injector` has a channel to its host's resident (see `nemesis.injector` for the protocol), a thread that
@@ -33,14 +33,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from harness import DeadlinePassed, HostError, unexpected
-from harness.hosts.boots import Boots
-from harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
-from harness.hosts.ssh.process import RemoteProcess
-from harness.hosts.ssh.remote import Remote
-from harness.runs import signals
-from nemesis.injector.pace import Pace
-from nemesis.injector.relay import NO_INJECTOR
+from onethrone.harness import DeadlinePassed, HostError, unexpected
+from onethrone.harness.common import signals
+from onethrone.harness.hosts.boots import Boots
+from onethrone.harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
+from onethrone.harness.hosts.ssh.process import RemoteProcess
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.nemesis.injector.pace import Pace
+from onethrone.nemesis.injector.relay import NO_INJECTOR
 
 LOG = logging.getLogger(__name__)
 

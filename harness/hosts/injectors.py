@@ -18,11 +18,11 @@ from collections.abc import Iterator, Mapping
 from types import TracebackType
 from typing import Any
 
-from harness import unexpected
-from harness.hosts.archive import build
-from harness.hosts.injector_client import HEARTBEAT_S, Answer, Injector, OnEvent, OnLines
-from harness.hosts.ssh.remote import Remote
-from harness.runs import signals
+from onethrone.harness import unexpected
+from onethrone.harness.common import signals
+from onethrone.harness.common.archive import build
+from onethrone.harness.hosts.injector_client import HEARTBEAT_S, Answer, Injector, OnEvent, OnLines
+from onethrone.harness.hosts.ssh.remote import Remote
 
 LOG = logging.getLogger(__name__)
 
@@ -88,13 +88,13 @@ class Injectors(Mapping[str, Injector]):
 
     def start(self, deadline_s: float = 60.0) -> None:
         """Start the injectors on all hosts.  Raises the first HostError."""
-        archive = build("nemesis.injector", compiled=True)
+        archive = build("onethrone.nemesis.injector", compiled=True)
         self._heart.start()  # now: the first host that is ready may be so long before the last one
         signals.on_all(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
 
     def start_again(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:
         """Start the injector of a host that has booted anew; see `Injector.start_again`.  Raises HostError."""
-        self._injectors[host].start_again(build("nemesis.injector", compiled=True), streams)
+        self._injectors[host].start_again(build("onethrone.nemesis.injector", compiled=True), streams)
 
     def shutdown(self, deadline_s: float = 30.0) -> dict[str, Answer]:
         """Undo everything on all hosts, stop the servers and the residents.  Never raises: the answers say.

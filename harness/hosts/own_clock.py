@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from nemesis.injector.abilities import boot_id
-from nemesis.storm import HOST_CLOCK
+from onethrone.nemesis.injector.abilities import boot_id
+from onethrone.nemesis.storm import HOST_CLOCK
 
 NOT_ALLOWED = "nobody allowed it: add --allow-host-clock, or allow_host_clock = true under [hosts] in the plan"
 

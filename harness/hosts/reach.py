@@ -34,15 +34,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from harness import HostError, UnusableHosts, UsageError
-from harness.hosts import reach_on_host
-from harness.hosts.provision.base import Hosts
-from harness.hosts.ssh.config import ask
-from harness.hosts.ssh.process import RemoteProcess
-from harness.hosts.ssh.remote import UNREACHABLE, Remote
-from harness.runs import signals
-from harness.systems.base import ServerPort
-from nemesis.wording import listed
+from onethrone.harness import HostError, UnusableHosts, UsageError
+from onethrone.harness.common import signals
+from onethrone.harness.hosts import reach_on_host
+from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.ssh.config import ask
+from onethrone.harness.hosts.ssh.process import RemoteProcess
+from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
+from onethrone.harness.systems.base import ServerPort
+from onethrone.nemesis.wording import listed
 
 LISTEN_S = 30.0
 """For a host to start the program and to listen."""

@@ -29,9 +29,11 @@ import shlex
 import tempfile
 from pathlib import Path
 
-from harness import HostError
-from harness.hosts.ssh.remote import Completed, Remote
+from onethrone.harness import HostError
+from onethrone.harness.hosts.ssh.remote import Completed, Remote
 
+STATE_DIRECTORY = "/var/lib/onethrone"
+"""The folder on each host that holds the folders of runs, unless a plan names another."""
 SUDO = "sudo -n "
 DEADLINE_S = 20.0
 

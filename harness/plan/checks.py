@@ -13,19 +13,19 @@ from typing import Annotated, Any, TypeVar, get_args, get_origin
 
 import msgspec
 
-from checker.counted import counted
-from harness import UsageError
-from harness.hosts import own_clock
-from harness.plan import attach
-from harness.plan.hosts import wrong_addresses
-from harness.plan.lines import Problem
-from harness.plan.schema import HostsPlan, Plan, host_names, system_of
-from harness.plan.toml import did_you_mean, hints_of, refuse, without_none
-from harness.systems import registry
-from harness.systems.base import Checked, System
-from harness.systems.running import Attachable
-from nemesis.faults import KINDS, apart
-from nemesis.storm import HOST_CLOCK
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.common.problems import Problem
+from onethrone.harness.hosts import own_clock
+from onethrone.harness.plan import attach
+from onethrone.harness.plan.hosts import wrong_addresses
+from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
+from onethrone.harness.plan.toml import did_you_mean, hints_of, refuse, without_none
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Checked, System
+from onethrone.harness.systems.running import Attachable
+from onethrone.nemesis.faults import KINDS, apart
+from onethrone.nemesis.storm import HOST_CLOCK
 
 Server = TypeVar("Server", str, int)
 
@@ -192,7 +192,7 @@ def wrong_voters(
         yield (
             "",
             f"an election needs at least {MIN_PARTICIPANTS} participants, and "
-            f"{counted(len(voters), 'server has', 'servers have')} a vote",
+            f"{plural(len(voters), 'server has', 'servers have')} a vote",
         )
     if groups and sorted(grouped) != sorted(voters):
         yield "groups", "each of the participants belongs to exactly one group"

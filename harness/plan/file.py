@@ -8,11 +8,11 @@ from pathlib import Path
 
 import msgspec
 
-from harness.plan import checks, toml, trust
-from harness.plan.lines import KeyPath, Problem
-from harness.plan.schema import Plan
-from harness.plan.trust import NO_TRUST, Brought, Trust
-from harness.systems import registry
+from onethrone.harness.common.problems import KeyPath, Problem
+from onethrone.harness.plan import checks, toml, trust
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.plan.trust import NO_TRUST, Brought, Trust
+from onethrone.harness.systems import registry
 
 _VOTERS = ("observers", "groups", "weights")
 

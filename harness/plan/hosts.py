@@ -22,13 +22,13 @@ from pathlib import Path
 
 import msgspec
 
-from harness import UsageError
-from harness.hosts.provision import registry
-from harness.hosts.provision.base import HOSTS_MAX, HostSpec
-from harness.hosts.ssh import SshTransport
-from harness.plan.lines import Problem
+from onethrone.harness import UsageError
+from onethrone.harness.common.problems import Problem
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
+from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.hosts.ssh import SshTransport
 
-STATE_DIRECTORY = "/var/lib/onethrone"
 SIMULATED_MAX = 99
 """Maximum number of servers in a simulated run."""
 
@@ -44,7 +44,7 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     ssh_config: str = ""
     """The OpenSSH config that knows `names`; empty is the user's own."""
     allowed: tuple[str, ...] = ()
-    """The hosts that faults may hit though Onethrone did not make them (`harness.hosts.consent`)."""
+    """The hosts that faults may hit though Onethrone did not make them (`harness.runs.consent`)."""
     allow_host_clock: bool = False
     """Whether faults may set the hosts' own clocks (`harness.hosts.own_clock`)."""
     network: str = ""

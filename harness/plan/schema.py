@@ -32,14 +32,14 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from harness.plan import toml
-from harness.plan.attach import AttachPlan
-from harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
-from harness.plan.hosts import names_of
-from harness.systems import mixed, registry
-from harness.systems.base import Ensemble, Place, System
-from nemesis.limits import Limits
-from nemesis.schedule import SEED_MAX
+from onethrone.harness.plan import toml
+from onethrone.harness.plan.attach import AttachPlan
+from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
+from onethrone.harness.plan.hosts import names_of
+from onethrone.harness.systems import mixed, registry
+from onethrone.harness.systems.base import Ensemble, Place, System
+from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.schedule import SEED_MAX
 
 DAY_S = 86_400.0
 WEEK_S = 7 * DAY_S

@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 import msgspec
 
-from harness import UsageError
-from harness.plan import toml
-from harness.plan.lines import Problem
-from harness.plan.schema import Plan
-from harness.systems import notation, registry
+from onethrone.harness import UsageError
+from onethrone.harness.common.problems import Problem
+from onethrone.harness.plan import toml
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.systems import notation, registry
 
 
 def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> Plan:

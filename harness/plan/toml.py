@@ -4,7 +4,7 @@ The rules:
 
 1.  Every mistake is reported at once, one a line, each with its file, line, table and key, in our own words.  A key
     that cannot be read keeps its default, so that the rest can be checked too.
-2.  A key that ends in `_s` takes seconds, or a length of time such as "10m" (`harness.plan.durations`).
+2.  A key that ends in `_s` takes seconds, or a length of time such as "10m" (`harness.common.durations`).
 3.  A table with the fields `system` and `system_settings` names a system under test.  In TOML that is a key,
     `system = "NAME"`, or a table `[system.NAME]` with the settings of the plug-in.  NAME is in the notation of
     `harness.systems.notation`.  Settings may stand in `[ensemble]`, too: that was their place in version 0.1.
@@ -27,11 +27,10 @@ from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 import msgspec
 import tomli_w
 
-from harness import UsageError
-from harness.plan import durations
-from harness.plan.lines import Problem, line_of
-from harness.results import files
-from harness.systems import notation, registry
+from onethrone.harness import UsageError
+from onethrone.harness.common import durations, files
+from onethrone.harness.common.problems import Problem, line_of
+from onethrone.harness.systems import notation, registry
 
 Table = TypeVar("Table", bound=msgspec.Struct)
 

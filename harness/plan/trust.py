@@ -25,11 +25,11 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from harness import UsageError
-from harness.plan import toml
-from harness.plan.hosts import STATE_DIRECTORY
-from harness.results import files, origin
-from harness.systems import notation
+from onethrone.harness import UsageError
+from onethrone.harness.common import files, origin
+from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.plan import toml
+from onethrone.harness.systems import notation
 
 OPTION = "--trust"
 CONSENT = ("hosts.allowed", "hosts.allow_host_clock")

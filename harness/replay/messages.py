@@ -36,17 +36,24 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from checker.counted import counted
-from harness import UsageError
-from harness.replay.run import journals, recorded
-from harness.replay.server import JOURNAL, Moment, Records, Times, replay_host
-from node.agent.journal import JournalStep, Start
-from node.protocol import describe
-from node.protocol.events import Accepted, Connected, Dial, Lost, Received, Send
-from node.protocol.messages import FOLLOWERINFO, OBSERVERINFO, PACKET_NAMES, InitialMessage, Notification, QuorumPacket
-from node.protocol.messages import Message as Said
-from node.wire import packets
-from node.wire.frames import WireError
+from onethrone.checker.plural import plural
+from onethrone.harness import UsageError
+from onethrone.harness.replay.run import journals, recorded
+from onethrone.harness.replay.server import JOURNAL, Moment, Records, Times, replay_host
+from onethrone.node.agent.journal import JournalStep, Start
+from onethrone.node.protocol import describe
+from onethrone.node.protocol.events import Accepted, Connected, Dial, Lost, Received, Send
+from onethrone.node.protocol.messages import (
+    FOLLOWERINFO,
+    OBSERVERINFO,
+    PACKET_NAMES,
+    InitialMessage,
+    Notification,
+    QuorumPacket,
+)
+from onethrone.node.protocol.messages import Message as Said
+from onethrone.node.wire import packets
+from onethrone.node.wire.frames import WireError
 
 VOTE, INTRODUCTION, SNAPSHOT = "vote", "introduction", "snapshot"
 """What a message is, where it is no packet: `Message.kind`.  A packet's kind is its name, such as "LEADERINFO"."""
@@ -365,7 +372,7 @@ def _match(found: Exchange, ends: list[_ConnectionEnd], knows: dict[str, int]) -
         if end.refused is not None and end.known and end.peer
     )
     if unknown:
-        left_out = counted(unknown, "message is", "messages are")
+        left_out = plural(unknown, "message is", "messages are")
         found.notes.append(f"{left_out} left out: nobody knows whether they arrived")
 
 

@@ -13,18 +13,18 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from checker.counted import counted
-from checker.history import NO_JSON, History, HistoryError, Op, read, why_no_json
-from checker.routing import Routing
-from checker.vacuity import knowledge_ends
-from checker.verdict import Verdict, check, conclude
-from harness import UsageError
-from harness.replay.server import JOURNAL, Difference, Records, Replayed, replay_host
-from harness.results import files
-from harness.results.rerun import rerun_command
-from harness.simulator.bug_names import check_bug
-from nemesis.wording import listed
-from node.agent import agent
+from onethrone.checker.history import NO_JSON, History, HistoryError, Op, read, why_no_json
+from onethrone.checker.plural import plural
+from onethrone.checker.routing import Routing
+from onethrone.checker.vacuity import knowledge_ends
+from onethrone.checker.verdict import Verdict, check, conclude
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.common.bug_names import check_bug
+from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.replay.server import JOURNAL, Difference, Records, Replayed, replay_host
+from onethrone.nemesis.wording import listed
+from onethrone.node.agent import agent
 
 EVENTS = "events.jsonl"
 
@@ -63,11 +63,11 @@ class Replay:
         shown = []
         for server in self.servers:
             parts = ((server.inputs, "input"), (server.starts, "start"), (server.transitions, "transition"))
-            counts = ", ".join(counted(*part) for part in parts)
+            counts = ", ".join(plural(*part) for part in parts)
             word = "the same" if server.same else "DAMAGED" if server.damage else "DIFFERENT"
-            was_cut = counted(server.cut_short, "transition was", "transitions were")
+            was_cut = plural(server.cut_short, "transition was", "transitions were")
             cut = f"; {was_cut} cut short by a crash" if server.cut_short else ""
-            shown.append(f"  {server.host:<{width}}  {word}: {counts}, {counted(server.effects, 'effect')}{cut}")
+            shown.append(f"  {server.host:<{width}}  {word}: {counts}, {plural(server.effects, 'effect')}{cut}")
         shown += [f"  {host:<{width}}  unknown: there is no journal of it" for host in self.missing]
         shown += [f"  {host:<{width}}  not repeated: {name} keeps no journal" for host, name in self.without.items()]
         for difference in self.differences:
@@ -77,7 +77,7 @@ class Replay:
         shown += ["", "Notes:", *(f"  - {note}" for note in notes)] if notes else []
         shown += ["", self._sentence()]
         if self.verdict is not None:
-            same = f", the same {counted(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
+            same = f", the same {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
             others = f" and the recorded ones of {listed([*self.without])}" if self.without else ""
             shown.append(f"Judged again, from the repeated transitions{others}{same}: {self.verdict.summary}")
             if self.verdict_same is False:
@@ -85,16 +85,16 @@ class Replay:
         return shown
 
     def _sentence(self) -> str:
-        servers = counted(len(self.servers), "server")
+        servers = plural(len(self.servers), "server")
         if self.differences:
             return f"Not the same: {len(self.differences)} of {servers} answered otherwise."
         if self.damaged:
-            return f"Damaged: {len(self.damaged)} of {counted(len(self.servers), 'journal')} are not what was written."
+            return f"Damaged: {len(self.damaged)} of {plural(len(self.servers), 'journal')} are not what was written."
         inputs, effects = sum(s.inputs for s in self.servers), sum(s.effects for s in self.servers)
         transitions = sum(server.transitions for server in self.servers)
         return (
-            f"The same: {counted(inputs, 'input')} gave the same {counted(effects, 'effect')} and "
-            f"{counted(transitions, 'transition')} on {servers}."
+            f"The same: {plural(inputs, 'input')} gave the same {plural(effects, 'effect')} and "
+            f"{plural(transitions, 'transition')} on {servers}."
         )
 
     def to_json(self) -> dict[str, Any]:

@@ -27,17 +27,17 @@ from typing import Any
 
 import msgspec
 
-from checker.history import Op
-from harness import UsageError
-from harness.results import files
-from node.agent import journal
-from node.agent.journal import Entry, JournalError, JournalStep, Start, digest
-from node.agent.storage import StorageError
-from node.config import Config
-from node.protocol import describe
-from node.protocol.events import Effect, Report
-from node.protocol.server import Server
-from node.wire.jute import WireError
+from onethrone.checker.history import Op
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.node.agent import journal
+from onethrone.node.agent.journal import Entry, JournalError, JournalStep, Start, digest
+from onethrone.node.agent.storage import StorageError
+from onethrone.node.config import Config
+from onethrone.node.protocol import describe
+from onethrone.node.protocol.events import Effect, Report
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire.jute import WireError
 
 JOURNAL = "journal.jsonl"
 

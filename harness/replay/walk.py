@@ -13,13 +13,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from harness import UsageError
-from harness.plan.durations import seconds
-from harness.replay.run import replay_run
-from harness.replay.server import JOURNAL, WRONG_TYPE, Moment, Times, input_in_words, moments
-from node.agent.journal import Entry, JournalError, Start, digest
-from node.protocol import describe
-from node.protocol.events import Report
+from onethrone.harness import UsageError
+from onethrone.harness.common.durations import seconds
+from onethrone.harness.replay.run import replay_run
+from onethrone.harness.replay.server import JOURNAL, WRONG_TYPE, Moment, Times, input_in_words, moments
+from onethrone.node.agent.journal import Entry, JournalError, Start, digest
+from onethrone.node.protocol import describe
+from onethrone.node.protocol.events import Report
 
 Ask = Callable[[str], str]
 

@@ -6,6 +6,6 @@ security policy: only the blocks with our own hashes may run or style, so text t
 a place were forgotten that ought to escape it.
 """
 
-from harness.report.page import report_run, write_report
+from onethrone.harness.report.page import report_run, write_report
 
 __all__ = ["report_run", "write_report"]

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from checker.counted import counted
-from checker.names import rank
-from checker.summary import LABELS, label
-from checker.vocabulary import BOUND_MAX_S
-from harness.report.columns import mapping, stat, texts, visible, whole
-from harness.report.faults import FaultRow
-from harness.report.lanes import Reign
+from onethrone.checker.names import rank
+from onethrone.checker.plural import plural
+from onethrone.checker.summary import LABELS, label
+from onethrone.checker.vocabulary import BOUND_MAX_S
+from onethrone.harness.report.columns import mapping, stat, texts, visible, whole
+from onethrone.harness.report.faults import FaultRow
+from onethrone.harness.report.lanes import Reign
 
 VIOLATIONS_MAX = 100
 NAMED_MAX = 9
@@ -222,7 +222,7 @@ def led_to(violation: Mapping[str, Any], reigns: Sequence[Reign], faults: Iterab
     tell(since, begins.format(who=", ".join(violation["servers"])), mark=True)
     tell(violation["time"], f"the bound of {violation['bound_ns'] / 1e9:.3g} s runs out", mark=True)
     if len(within) > LED_MAX:
-        tell(within[LED_MAX]["at"], f"{counted(len(within) - LED_MAX, 'more event')} from here on", mark=True)
+        tell(within[LED_MAX]["at"], f"{plural(len(within) - LED_MAX, 'more event')} from here on", mark=True)
     tell(end, f"after {(end - since) / 1e9:.3g} s, {_ending(violation, reigns)}", mark=True)
     return sorted(shown + events, key=lambda row: row["at"])
 

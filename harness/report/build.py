@@ -16,10 +16,11 @@ from typing import Any
 
 import msgspec
 
-from checker.history import NAMES, Op, read
-from checker.reported_errors import ReportedError
-from harness.report import elections
-from harness.report.broken import (
+from onethrone.checker.history import NAMES, Op, read
+from onethrone.checker.reported_errors import ReportedError
+from onethrone.harness.common import files
+from onethrone.harness.report import elections
+from onethrone.harness.report.broken import (
     FORMULA_0_1,
     SPANS,
     VIOLATIONS_MAX,
@@ -30,17 +31,16 @@ from harness.report.broken import (
     sentence,
     violations_of,
 )
-from harness.report.causes import Causes
-from harness.report.clients import ClientRows
-from harness.report.columns import Strings, compact, mapping, pretty, stat, texts, visible, words
-from harness.report.exchanged import exchanged, undelivered
-from harness.report.explained import why
-from harness.report.faults import FaultRow, Faults
-from harness.report.groups import GroupRows
-from harness.report.hearing import hearing
-from harness.report.lanes import US, Lane, Reign, shared_epochs, time_elections
-from harness.report.ops import Lines
-from harness.results import files
+from onethrone.harness.report.causes import Causes
+from onethrone.harness.report.clients import ClientRows
+from onethrone.harness.report.columns import Strings, compact, mapping, pretty, stat, texts, visible, words
+from onethrone.harness.report.exchanged import exchanged, undelivered
+from onethrone.harness.report.explained import why
+from onethrone.harness.report.faults import FaultRow, Faults
+from onethrone.harness.report.groups import GroupRows
+from onethrone.harness.report.hearing import hearing
+from onethrone.harness.report.lanes import US, Lane, Reign, shared_epochs, time_elections
+from onethrone.harness.report.ops import Lines
 
 CONTEXT_OPS = 12
 """Minimum number of ops that the page includes before and after each proof."""

@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from checker.counted import counted
-from checker.history import Op
-from harness.report.columns import visible
-from harness.report.faults import FaultRow
-from harness.report.lanes import ESTABLISHED, Lane
-from harness.report.times import clock
-from nemesis.wording import listed
+from onethrone.checker.history import Op
+from onethrone.checker.plural import plural
+from onethrone.harness.report.columns import visible
+from onethrone.harness.report.faults import FaultRow
+from onethrone.harness.report.lanes import ESTABLISHED, Lane
+from onethrone.harness.report.times import clock
+from onethrone.nemesis.wording import listed
 
 NAMED_MAX = 3
 """Maximum number of servers, and of faults, that a cause describes."""
@@ -58,7 +58,7 @@ class Causes:
         spans = [(fault, *fault.possible(self.end)) for fault in self.faults.values() if fault.happened]
         named = [f"{fault.id} ({fault.briefly()})" for fault, since, until in spans if since <= at <= until]
         if len(named) > NAMED_MAX:
-            named[NAMED_MAX:] = [counted(len(named) - NAMED_MAX, "more fault")]
+            named[NAMED_MAX:] = [plural(len(named) - NAMED_MAX, "more fault")]
         return listed(named) if named else "no fault"
 
     def _no_quorum(self, violation: Row, lanes: list[Lane]) -> dict[str, Any]:
@@ -120,7 +120,7 @@ def _attempts(lane: Lane, violation: Row) -> str:
     )
     if reasons:
         reason = reasons.most_common(1)[0][0]
-        did = f"went back to LOOKING {counted(reasons.total(), 'time')}"
+        did = f"went back to LOOKING {plural(reasons.total(), 'time')}"
         which = "most frequent reason" if len(reasons) > 1 else "reason"
     else:
         last = lane.at(violation["time"])

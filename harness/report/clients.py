@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from checker.history import Op
+from onethrone.checker.history import Op
 
 _MS = 1_000_000
 _BINS_MAX = 2_000

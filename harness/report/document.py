@@ -17,7 +17,7 @@ from typing import Any
 from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined, Template
 from markupsafe import Markup
 
-from checker.counted import counted
+from onethrone.checker.plural import plural
 
 
 class Document:
@@ -42,19 +42,19 @@ class Document:
     @cached_property
     def _template(self) -> Template:
         environment = Environment(
-            loader=ChoiceLoader([PackageLoader(self._package, ""), PackageLoader("harness.report", "")]),
+            loader=ChoiceLoader([PackageLoader(self._package, ""), PackageLoader("onethrone.harness.report", "")]),
             autoescape=True,
             undefined=StrictUndefined,
             trim_blocks=True,
             lstrip_blocks=True,
         )
-        environment.filters.update(self._filters, counted=counted)
+        environment.filters.update(self._filters, counted=plural)
         return environment.get_template(self._name)
 
     @cached_property
     def _style(self) -> str:
         own = [resources.files(self._package).joinpath(name) for name in self._styles]
-        files = [resources.files("harness.report").joinpath("static", "report.css"), *own]
+        files = [resources.files("onethrone.harness.report").joinpath("static", "report.css"), *own]
         return "\n".join(file.read_text(encoding="utf-8") for file in files)
 
 

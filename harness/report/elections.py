@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any
 
-from harness.report.lanes import Reign
+from onethrone.harness.report.lanes import Reign
 
 BINS = 60
 NO_FAULT = "no fault"

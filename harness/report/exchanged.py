@@ -15,10 +15,10 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from harness import UsageError
-from harness.replay.messages import Exchange, exchange
-from harness.replay.server import JOURNAL
-from harness.report.columns import Strings, column, visible
+from onethrone.harness import UsageError
+from onethrone.harness.replay.messages import Exchange, exchange
+from onethrone.harness.replay.server import JOURNAL
+from onethrone.harness.report.columns import Strings, column, visible
 
 MESSAGES_MAX = 30_000
 AROUND_NS = 3_000_000_000

@@ -7,9 +7,9 @@ from typing import Any
 
 import msgspec
 
-from harness.report.columns import visible
-from harness.results import explained
-from harness.results.explained import PASSING, FirstDifference, TurningPoint
+from onethrone.harness.report.columns import visible
+from onethrone.harness.results import explained
+from onethrone.harness.results.explained import PASSING, FirstDifference, TurningPoint
 
 WIDTH, HEIGHT = 1000, 60
 """Of the drawing, in its own units; the page stretches it."""

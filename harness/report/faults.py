@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from checker.history import Op
-from harness.report.columns import compact, mapping, stat, texts, visible
-from nemesis.faults import KINDS
-from nemesis.targets import WORDS
-from nemesis.wording import after_event, listed
+from onethrone.checker.history import Op
+from onethrone.harness.report.columns import compact, mapping, stat, texts, visible
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.targets import WORDS
+from onethrone.nemesis.wording import after_event, listed
 
 _KNOWN = {
     "fault", "step", "hosts", "effects", "evidence", "began", "done", "time", "grudge", "links", "in_place_ms",

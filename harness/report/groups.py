@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Any
 
-from checker.history import Op
-from harness.report.broken import Judged
-from harness.report.columns import Strings, mapping, stat, texts, visible, whole
-from harness.report.lanes import Lane, Reign, shared_epochs
+from onethrone.checker.history import Op
+from onethrone.harness.report.broken import Judged
+from onethrone.harness.report.columns import Strings, mapping, stat, texts, visible, whole
+from onethrone.harness.report.lanes import Lane, Reign, shared_epochs
 
 GROUPS_MAX = 200
 """Maximum number of groups that have a row."""

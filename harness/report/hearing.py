@@ -21,13 +21,13 @@ from typing import Any
 
 import msgspec
 
-from checker.account import Account
-from checker.availability import Availability
-from checker.conversion import typed
-from checker.history import HistoryError, ordered, read
-from checker.vocabulary import RunOp, ValueProblem
-from harness.report.columns import column
-from harness.results.groups import of_group
+from onethrone.checker.account import Account
+from onethrone.checker.availability import Availability
+from onethrone.checker.conversion import typed
+from onethrone.checker.history import HistoryError, ordered, read
+from onethrone.checker.vocabulary import RunOp, ValueProblem
+from onethrone.harness.report.columns import column
+from onethrone.harness.results.groups import of_group
 
 CHANGES_MAX = 60_000
 """The most changes that are written; what comes later, the page does not know."""

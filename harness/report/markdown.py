@@ -13,17 +13,17 @@ from typing import Any
 
 import msgspec
 
-from checker.history import read
-from checker.names import rank
-from checker.promises.base import Violation
-from checker.verdict import Verdict
-from harness.report.broken import PROMISES
-from harness.report.columns import mapping, visible
-from harness.report.page import began
-from harness.results import packed, version
-from harness.results.rerun import rerun_command
-from harness.shrink.narrative import story
-from nemesis.wording import listed
+from onethrone.checker.history import read
+from onethrone.checker.names import rank
+from onethrone.checker.promises.base import Violation
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.common.rerun import rerun_command
+from onethrone.harness.report.broken import PROMISES
+from onethrone.harness.report.columns import mapping, visible
+from onethrone.harness.report.narrative import story
+from onethrone.harness.report.page import began
+from onethrone.harness.results import packed, version
+from onethrone.nemesis.wording import listed
 
 PROOFS_MAX = 10
 """Maximum number of ops that are quoted."""

@@ -10,18 +10,19 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from checker.history import read
-from checker.verdict import Verdict
-from harness.report.build import build
-from harness.report.bundle import bundle
-from harness.report.columns import mapping, words
-from harness.report.document import Document
-from harness.report.packed import parted
-from harness.report.times import clock, lasting
-from harness.results import files, version
-from harness.results.extras import optional
-from harness.results.folder import STAMP
-from harness.results.rerun import rerun_command as usual_command
+from onethrone.checker.history import read
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.common import files
+from onethrone.harness.common.rerun import rerun_command as usual_command
+from onethrone.harness.report.build import build
+from onethrone.harness.report.bundle import bundle
+from onethrone.harness.report.columns import mapping, words
+from onethrone.harness.report.document import Document
+from onethrone.harness.report.packed import parted
+from onethrone.harness.report.times import clock, lasting
+from onethrone.harness.results import version
+from onethrone.harness.results.extras import optional
+from onethrone.harness.results.folder import STAMP
 
 ENTRY = "begin.js"
 """The module of static/ that imports the others."""
@@ -106,7 +107,7 @@ def _script() -> str:
 
 def scripts() -> dict[str, str]:
     """The JavaScript modules of the report by their names."""
-    folder = resources.files("harness.report").joinpath("static")
+    folder = resources.files("onethrone.harness.report").joinpath("static")
     return {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".js")}
 
 
@@ -115,4 +116,4 @@ def short(number: int) -> str:
     return f"{number:,}".replace(",", "\u202f")
 
 
-_PAGE = Document("harness.report", "page.html", "static/board.css", clock=clock, lasting=lasting, short=short)
+_PAGE = Document("onethrone.harness.report", "page.html", "static/board.css", clock=clock, lasting=lasting, short=short)

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import msgspec
 
-from checker.history import NO_JSON
-from harness.results import files
+from onethrone.checker.history import NO_JSON
+from onethrone.harness.common import files
 
 EXPLAINED = "explained.json"
 PASSING = "passing"

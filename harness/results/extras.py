@@ -13,7 +13,7 @@ import traceback
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness import HarnessError, UsageError, unexpected
+from onethrone.harness import HarnessError, UsageError, unexpected
 
 
 @contextlib.contextmanager

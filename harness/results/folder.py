@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from harness import UsageError
+from onethrone.harness import UsageError
 
 STAMP = "%Y%m%dT%H%M%SZ"
 """The name of a run's folder: when it was made."""

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
-from checker.history import Op
-from checker.vocabulary import GroupOp, RunOp
+from onethrone.checker.history import Op
+from onethrone.checker.vocabulary import GroupOp, RunOp
 
 
 def of_measured_group(ops: Iterable[Op]) -> Iterable[Op]:

@@ -20,9 +20,9 @@ import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from checker.history import HistoryError, locate
-from harness import UsageError
-from harness.results import files
+from onethrone.checker.history import HistoryError, locate
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
 
 SUMS = "SHA256SUMS"
 

@@ -18,8 +18,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-from checker.history import Op, OpType, Writer
-from harness import HarnessError
+from onethrone.checker.history import Op, OpType, Writer
+from onethrone.harness import HarnessError
 
 
 class Recorder(Writer):

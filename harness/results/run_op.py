@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from checker.history import HistoryError, read
-from harness import UsageError
-from harness.systems.base import Ensemble, System
+from onethrone.checker.history import HistoryError, read
+from onethrone.harness import UsageError
+from onethrone.harness.systems.base import Ensemble, System
 
 SCHEMA = 1
 

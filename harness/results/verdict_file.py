@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from checker.verdict import Verdict
-from harness.results import files, version
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.common import files
+from onethrone.harness.results import version
 
 PROGRAM = "onethrone"
 """The key of the program's version; every other key is the verdict's (`checker.verdict.Verdict.to_dict`)."""

@@ -11,19 +11,19 @@ import logging
 import time
 from typing import Any
 
-from checker.vocabulary import RunOp
-from harness import UsageError
-from harness.hosts import running
-from harness.hosts.cluster import Cluster
-from harness.hosts.ssh.remote import Remote
-from harness.plan.schema import Plan
-from harness.runs.fleet import Fleet
-from harness.runs.observer import Observer
-from harness.systems import registry
-from harness.systems.attached import AttachedSystem
-from harness.systems.base import Command, Ensemble, Place
-from harness.systems.running import Attachable
-from nemesis.wording import listed
+from onethrone.checker.vocabulary import RunOp
+from onethrone.harness import UsageError
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs import discovery
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.fleet import Fleet
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.attached import AttachedSystem
+from onethrone.harness.systems.base import Command, Ensemble, Place
+from onethrone.harness.systems.running import Attachable
+from onethrone.nemesis.wording import listed
 
 LOG = logging.getLogger("onethrone.fleet")
 
@@ -35,7 +35,7 @@ def attach(plan: Plan, hosts: Cluster, directory: str) -> tuple[AttachedSystem, 
     """The servers that run on these hosts, and who they are.  Raises UsageError."""
     plug_in = registry.load(plan.system)
     assert issubclass(plug_in, Attachable)
-    servers = running.find(hosts.remotes, hosts.privilege, plan.attach)
+    servers = discovery.find(hosts.remotes, hosts.privilege, plan.attach)
     found = plug_in.configured(servers)
     places = {
         host: Place(host, found.sids[host], _address(host, found.addresses.get(host, ""), hosts), directory)
@@ -74,7 +74,7 @@ class AttachedFleet(Fleet):
     """See `Fleet`.  The servers run before it, and after it."""
 
     def __init__(
-        self, plan: Plan, hosts: Cluster, system: AttachedSystem, directory: str, run: RunOp, observer: Observer
+        self, plan: Plan, hosts: Cluster, system: AttachedSystem, directory: str, run: RunOp, observer: ClusterMonitor
     ) -> None:
         super().__init__(plan, hosts, system, directory, run, observer)
         self._attached = system

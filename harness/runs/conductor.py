@@ -22,14 +22,14 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
-from harness import unexpected
-from harness.hosts.injector_client import Answer
-from harness.results.recorder import Recorder
-from harness.runs import signals
-from harness.runs.observer import Observer
-from harness.watch.progress import Progress
-from harness.watch.scene import PHASES
-from nemesis.conductor import (
+from onethrone.harness import unexpected
+from onethrone.harness.common import signals
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.watch.scene import PHASES
+from onethrone.nemesis.conductor import (
     ARM,
     START,
     STOP,
@@ -44,12 +44,12 @@ from nemesis.conductor import (
     ToDo,
     UndoFailure,
 )
-from nemesis.faults import Fault, Order, Resolved, When
-from nemesis.limits import NO_LIMITS, Limits, broken
-from nemesis.schedule import Schedule
-from nemesis.storm import ISOLATE
-from nemesis.targets import View
-from nemesis.wording import listed
+from onethrone.nemesis.faults import Fault, Order, Resolved, When
+from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.storm import ISOLATE
+from onethrone.nemesis.targets import View
+from onethrone.nemesis.wording import listed
 
 LOG = logging.getLogger("onethrone.nemesis")
 
@@ -75,7 +75,7 @@ class ConductorOnHosts:
         send_all: SendAll,
         addresses: Mapping[str, tuple[str, ...]],
         record: Recorder,
-        observer: Observer,
+        observer: ClusterMonitor,
         progress: Progress,
         arm: SendArmed | None = None,
         settle_s: float | None = None,

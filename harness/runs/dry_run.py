@@ -12,20 +12,20 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from checker.counted import counted
-from harness.hosts import reach
-from harness.hosts.cluster import Cluster, connected
-from harness.plan import trust
-from harness.plan.hosts import host_spec
-from harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
-from harness.runs import drawing, scheduling
-from harness.runs.attaching import attach
-from harness.systems.attached import AttachedSystem
-from harness.systems.base import Asked, Ensemble, Place, Prepared, System, events_of
-from nemesis import grudges, storm
-from nemesis.faults import KINDS, Fault
-from nemesis.schedule import Schedule
-from nemesis.wording import listed
+from onethrone.checker.plural import plural
+from onethrone.harness.hosts import reach
+from onethrone.harness.plan import generator, trust
+from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
+from onethrone.harness.runs import scheduling
+from onethrone.harness.runs.attaching import attach
+from onethrone.harness.runs.cluster import Cluster, connected
+from onethrone.harness.systems.attached import AttachedSystem
+from onethrone.harness.systems.base import Asked, Ensemble, Place, Prepared, System, events_of
+from onethrone.nemesis import grudges, storm
+from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.wording import listed
 
 USUAL = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.DUP)
 """Abilities that most hosts have.  What these hosts have shows when a run tries, also for kinds that are asked for."""
@@ -50,7 +50,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     directory = f"{plan.hosts.directory}/{RUN}"
     system, ensemble = system_there(plan, directory, connect=not foreign)
     if given is not None:
-        drawing.check_events(given, events_of(system), plan.nemesis.schedule)
+        generator.check_events(given, events_of(system), plan.nemesis.schedule)
     kinds = plan.nemesis.kinds if given is None else [fault.kind for fault in given.faults]
     assumed = dict.fromkeys([*USUAL, *(KINDS[kind].needs for kind in kinds)], "")
     abilities = scheduling.usable(dict.fromkeys(ensemble.places, assumed), system)
@@ -60,7 +60,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
     if left_out or over_limits:
         lines.append(f"Left out: {left_out or over_limits}.")
     if plan.nemesis.max_down is not None:
-        most = counted(plan.nemesis.max_down, "server")
+        most = plural(plan.nemesis.max_down, "server")
         lines.append(f"At most {most} may be down at a time (--max-down): faults wait until servers have rejoined.")
     if given is None:
         lines += ["", "Hosts that cannot do one of these faults get another schedule. To run exactly this one, save it"]
@@ -149,7 +149,7 @@ def _refused(system: System, name: str) -> Iterator[tuple[list[str], str]]:
 
 
 def _in_time(schedule: Schedule) -> Iterator[str]:
-    faults = counted(len(schedule.faults), "fault")
+    faults = plural(len(schedule.faults), "fault")
     yield f"{faults} in {schedule.duration_s:g} s, counted from the first leader on:"
     for fault in schedule.faults:
         yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {_words(schedule, fault)}"

@@ -26,25 +26,25 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from checker.conversion import typed
-from checker.history.op import NO_OP, Op, decode, encode
-from checker.vocabulary import RunOp, ValueProblem
-from harness import ConnectionLost, DeadlinePassed, HarnessError, HostError, unexpected
-from harness.hosts import boots, data_folder, leftovers
-from harness.hosts.cluster import Cluster
-from harness.hosts.host_clock import TimeUnknown
-from harness.hosts.injector_client import ARCHIVE, STOOD_STILL, Answer, Line
-from harness.hosts.injectors import Injectors
-from harness.hosts.root import SharedFolder
-from harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
-from harness.plan.schema import Plan
-from harness.runs import signals
-from harness.runs.line_order import LineOrder
-from harness.runs.observer import Observer
-from harness.runs.unreadable import LEVELS_MAX, UNREADABLE_MAX, nests, shown
-from harness.runs.whole_hosts import WholeHosts
-from harness.runs.witness import Witness
-from harness.systems.base import (
+from onethrone.checker.conversion import typed
+from onethrone.checker.history.op import NO_OP, Op, decode, encode
+from onethrone.checker.vocabulary import RunOp, ValueProblem
+from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, HostError, unexpected
+from onethrone.harness.common import signals
+from onethrone.harness.hosts import boots, data_folder, leftovers
+from onethrone.harness.hosts.host_clock import TimeUnknown
+from onethrone.harness.hosts.injector_client import ARCHIVE, STOOD_STILL, Answer, Line
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.root import SharedFolder
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.line_order import LineOrder
+from onethrone.harness.runs.unreadable import LEVELS_MAX, UNREADABLE_MAX, nests, shown
+from onethrone.harness.runs.whole_hosts import WholeHosts
+from onethrone.harness.runs.witness import Witness
+from onethrone.harness.systems.base import (
     Asked,
     Complaint,
     GroupMade,
@@ -62,9 +62,9 @@ from harness.systems.base import (
     Wrapped,
     events_of,
 )
-from harness.systems.unreadable_log import sample_of
-from nemesis.faults import Order, When
-from nemesis.kinds.base import OUTSIDE
+from onethrone.harness.systems.unreadable_log import sample_of
+from onethrone.nemesis.faults import Order, When
+from onethrone.nemesis.kinds.base import OUTSIDE
 
 LOG = logging.getLogger("onethrone.fleet")
 
@@ -92,7 +92,7 @@ class Fleet:
         system: System,
         directory: str,
         run: RunOp,
-        observer: Observer,
+        observer: ClusterMonitor,
     ) -> None:
         self._hosts = hosts
         self._directory = directory

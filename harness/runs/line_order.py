@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import bisect
 
-from checker.history.op import TIME_MAX
+from onethrone.checker.history.op import TIME_MAX
 
 PLACED_MAX = 2000
 """Number of a host's last reports among which one that comes late is placed."""

@@ -42,37 +42,40 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from checker.counted import counted
-from checker.promises.base import Reason, Valid
-from checker.verdict import Verdict, check
-from checker.vocabulary import RunOp
-from harness import HarnessError, HostError, UsageError, unexpected
-from harness.hosts import reach
-from harness.hosts.cluster import Cluster, cluster
-from harness.plan.file import save
-from harness.plan.hosts import STATE_DIRECTORY, host_spec
-from harness.plan.schema import Plan, ensemble_of, host_names, system_of
-from harness.report import report_run
-from harness.results import exits, verdict_file
-from harness.results import folder as folders
-from harness.results.extras import report_in
-from harness.results.folder import RunFolder
-from harness.results.recorder import Recorder
-from harness.runs import drawing, scheduling, signals
-from harness.runs.attaching import AttachedFleet, attach
-from harness.runs.conductor import ConductorOnHosts
-from harness.runs.fleet import Fleet
-from harness.runs.observer import Observer
-from harness.systems.attached import AttachedSystem
-from harness.systems.base import Ensemble, Place, System, events_of
-from harness.systems.unreadable_log import UnreadableLog
-from harness.watch import screen
-from harness.watch.progress import LogFile, Progress
-from harness.workloads.registers import Workload
-from nemesis import storm
-from nemesis.conductor import UndoFailure
-from nemesis.faults import KINDS
-from nemesis.schedule import Schedule
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.base import Reason, Valid
+from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.vocabulary import RunOp
+from onethrone.harness import HarnessError, HostError, UsageError, unexpected
+from onethrone.harness.common import exit_codes, signals
+from onethrone.harness.common.progress import LogFile, Progress
+from onethrone.harness.hosts import reach
+from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.plan import generator
+from onethrone.harness.plan.file import save
+from onethrone.harness.plan.hosts import host_spec
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_of
+from onethrone.harness.report import report_run
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results import verdict_file
+from onethrone.harness.results.extras import report_in
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs import scheduling
+from onethrone.harness.runs.attaching import AttachedFleet, attach
+from onethrone.harness.runs.cluster import Cluster, cluster
+from onethrone.harness.runs.conductor import ConductorOnHosts
+from onethrone.harness.runs.fleet import Fleet
+from onethrone.harness.systems.attached import AttachedSystem
+from onethrone.harness.systems.base import Ensemble, Place, System, events_of
+from onethrone.harness.systems.unreadable_log import UnreadableLog
+from onethrone.harness.watch import screen
+from onethrone.harness.workloads.registers import Workload
+from onethrone.nemesis import storm
+from onethrone.nemesis.conductor import UndoFailure
+from onethrone.nemesis.faults import KINDS
+from onethrone.nemesis.schedule import Schedule
 
 LOG = logging.getLogger("onethrone.run")
 
@@ -100,7 +103,7 @@ class RunOutcome:
 
     @property
     def exit_code(self) -> int:
-        return exits.of(self.valid, failed=bool(self.failure or self.repair))
+        return exit_codes.of(self.valid, failed=bool(self.failure or self.repair))
 
     @property
     def summary(self) -> str:
@@ -116,7 +119,7 @@ class RunOutcome:
             "valid": self.verdict.valid,
             "summary": self.verdict.summary,
             "failure": self.failure,
-            exits.HOSTS_FAILED: self.hosts_failed,
+            exit_codes.HOSTS_FAILED: self.hosts_failed,
             "repair": self.repair,
             "run": str(self.folder.path),
             "folder": str(self.folder.path),
@@ -144,7 +147,7 @@ def carry_out(
         if not plan.attach.wanted:  # whatever the hosts will be able to do, its times are the same
             scheduling.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
     else:
-        drawing.check_events(given, events_of(system_of(plan)), plan.nemesis.schedule)
+        generator.check_events(given, events_of(system_of(plan)), plan.nemesis.schedule)
     failure, interrupted, hosts_failed, refusal = "", False, False, None
     with _interruptible() as from_now_on:
         folder = folders.create(results, plan.name)
@@ -258,7 +261,7 @@ class _HostsRun:
                 begun = record.note("controller", "info", "run", scheduling.value_of(self.plan, system, ensemble))
                 run = msgspec.convert(begun.value, RunOp)
                 epoch = system.profile().epoch_word
-                observer = Observer(record, self.names, ensemble.observers, self.progress, epoch)
+                observer = ClusterMonitor(record, self.names, ensemble.observers, self.progress, epoch)
                 self.progress.start_clock()
                 fleet = self.fleet(_used(hosts, schedule), system, directory, run, observer)
                 try:
@@ -290,7 +293,7 @@ class _HostsRun:
         ensemble = ensemble_of(self.plan, places)
         return system_of(self.plan, ensemble), ensemble
 
-    def fleet(self, hosts: Cluster, system: System, directory: str, run: RunOp, observer: Observer) -> Fleet:
+    def fleet(self, hosts: Cluster, system: System, directory: str, run: RunOp, observer: ClusterMonitor) -> Fleet:
         """The servers of the run."""
         if isinstance(system, AttachedSystem):
             return AttachedFleet(self.plan, hosts, system, directory, run, observer)
@@ -303,7 +306,7 @@ class _HostsRun:
         system: System,
         hosts: Cluster,
         record: Recorder,
-        observer: Observer,
+        observer: ClusterMonitor,
     ) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
         workload = self.workload(system, hosts, record)
@@ -315,9 +318,11 @@ class _HostsRun:
             fleet.start_servers(self.plan.time.start_s)
             self.progress.say("servers are started; waiting for a first leader")
             prepared_first = system.profile().groups_prepared
-            self.wait_for(Observer.running if prepared_first else Observer.converged, fleet, system, hosts, observer)
+            self.wait_for(
+                ClusterMonitor.running if prepared_first else ClusterMonitor.converged, fleet, system, hosts, observer
+            )
             if self.prepare(fleet):
-                self.wait_for(Observer.converged, fleet, system, hosts, observer)
+                self.wait_for(ClusterMonitor.converged, fleet, system, hosts, observer)
             if workload:
                 workload.start()
             settle_s = self.plan.nemesis.settle_s
@@ -365,18 +370,18 @@ class _HostsRun:
 
     def wait_for(
         self,
-        what: Callable[[Observer, Sequence[str]], bool],
+        what: Callable[[ClusterMonitor, Sequence[str]], bool],
         fleet: Fleet,
         system: System,
         hosts: Cluster,
-        observer: Observer,
+        observer: ClusterMonitor,
     ) -> None:
         """Raises HarnessError where this is not so of all servers in time, or where all of them have ended."""
         come = observer.wait(lambda seen: what(seen, self.names) or seen.ended(self.names), self.plan.time.start_s)
         if not come or observer.ended(self.names):
             self.without_leader(fleet, system, hosts, observer)
 
-    def without_leader(self, fleet: Fleet, system: System, hosts: Cluster, observer: Observer) -> NoReturn:
+    def without_leader(self, fleet: Fleet, system: System, hosts: Cluster, observer: ClusterMonitor) -> NoReturn:
         """No first leader came: finds out whether the servers can be blamed, and ends the run."""
         start_s, situation = self.plan.time.start_s, observer.situation(self.names)
         why = f"not every server follows one leader {start_s:g} s after the start"
@@ -395,7 +400,7 @@ class _HostsRun:
             )
         if self.hindered:
             first, *others = self.hindered.values()
-            more = f" (and so on, for {counted(len(others), 'more host')})" if others else ""
+            more = f" (and so on, for {plural(len(others), 'more host')})" if others else ""
             raise HarnessError(
                 f"no first leader came, and the servers are not to blame: {first}{more}",
                 remedy="`onethrone hosts check` tries the hosts again, `onethrone system check` a system's patterns.",
@@ -410,7 +415,7 @@ class _HostsRun:
             )
         raise HarnessError(f"{why}: {situation}", remedy=remedy)
 
-    def unreadable_logs(self, fleet: Fleet, system: System, observer: Observer) -> dict[str, str]:
+    def unreadable_logs(self, fleet: Fleet, system: System, observer: ClusterMonitor) -> dict[str, str]:
         """A sample line by host, of each server whose log has given no state although nothing else went wrong."""
         profile = system.profile()
         if profile.complete_reports or fleet.errors or any(observer.ended([name]) for name in self.names):
@@ -444,14 +449,14 @@ class _HostsRun:
         system: System,
         hosts: Cluster,
         record: Recorder,
-        observer: Observer,
+        observer: ClusterMonitor,
         reason: str,
     ) -> None:
         """Final reads, a graceful end of the servers, and the count of what they reported; then everything fetched."""
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.read_back(workload, reason)
-        self.progress.say(f"{counted(observer.epochs, observer.epoch_word)} had an established leader")
+        self.progress.say(f"{plural(observer.epochs, observer.epoch_word)} had an established leader")
         fleet.stop_servers(max(5.0, deadline - time.monotonic()))
         streams = fleet.drain(max(5.0, deadline - time.monotonic()))
         reason = reason or "; ".join(map(_first_line, fleet.errors))

@@ -12,16 +12,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from harness import UsageError
-from harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
-from harness.results.run_op import run_value
-from harness.runs import drawing
-from harness.systems.base import Asked, Ensemble, System, WithData, events_of
-from nemesis import schedule as schedules
-from nemesis import storm
-from nemesis.faults import KINDS, apart
-from nemesis.limits import NO_LIMITS, Limits, within
-from nemesis.schedule import Schedule, ScheduleError, TooShort
+from onethrone.harness import UsageError
+from onethrone.harness.plan import generator
+from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.systems.base import Asked, Ensemble, System, WithData, events_of
+from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import KINDS, apart
+from onethrone.nemesis.limits import NO_LIMITS, Limits, within
+from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 
 Abilities = Mapping[str, Mapping[str, str]]
 """By host and ability: "", or why it is not there."""
@@ -128,7 +128,7 @@ def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None =
     """A schedule from the plan's seed, of faults that hosts with these abilities can do.  Raises UsageError."""
     profile = system.profile()
     try:
-        drawn = drawing.draw(
+        drawn = generator.draw(
             value_of(plan, system, ensemble or ensemble_of(plan)),
             time_limit_s(plan, system),
             profile.detect_s,

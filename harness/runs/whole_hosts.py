@@ -22,12 +22,12 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from harness import DeadlinePassed, HostError
-from harness.hosts.boots import boot_id
-from harness.hosts.cluster import Cluster
-from harness.hosts.injector_client import Answer, Injector
-from harness.hosts.outside.command import FREEZE, POWER_OFF, POWER_ON, THAW, PowerOverHosts
-from nemesis.faults import Order
+from onethrone.harness import DeadlinePassed, HostError
+from onethrone.harness.hosts.boots import boot_id
+from onethrone.harness.hosts.injector_client import Answer, Injector
+from onethrone.harness.hosts.outside.command import FREEZE, POWER_OFF, POWER_ON, THAW, PowerOverHosts
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.nemesis.faults import Order
 
 BACK_S = 60.0
 """Maximum seconds for a thawed host to answer."""

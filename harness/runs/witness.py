@@ -22,11 +22,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Any
 
-from harness import ConnectionRefused
-from harness.runs.observer import Observer
-from harness.systems.base import Said, System, WithStatus, status_of
-from harness.workloads.base import SocketLike
-from harness.workloads.connections import hang_up
+from onethrone.harness import ConnectionRefused
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.systems.base import Said, System, WithStatus, status_of
+from onethrone.harness.workloads.base import SocketLike
+from onethrone.harness.workloads.connections import hang_up
 
 LOG = logging.getLogger("onethrone.witness")
 
@@ -50,7 +50,7 @@ class Witness:
         addresses: Mapping[str, Sequence[str]],
         sid_of: Mapping[str, int],
         forward: Forward,
-        observer: Observer,
+        observer: ClusterMonitor,
     ) -> None:
         """`addresses` are each host's own, and `sid_of` gives the sid of each identity."""
         self._system = system

@@ -23,12 +23,12 @@ from typing import Any
 
 import msgspec
 
-from checker.history import NO_JSON, why_no_json
-from harness.plan.toml import DOTS_MAX
-from harness.runs.bisect.bisection import Bisection
-from harness.runs.failover.figures import Failover
-from harness.runs.failover.words import headline
-from harness.serve.tree import NotThere, Tree
+from onethrone.checker.history import NO_JSON, why_no_json
+from onethrone.harness.experiments.bisect.bisection import Bisection
+from onethrone.harness.experiments.failover.figures import Failover
+from onethrone.harness.experiments.failover.words import headline
+from onethrone.harness.plan.toml import DOTS_MAX
+from onethrone.harness.serve.tree import NotThere, Tree
 
 DEPTH_MAX = 6
 ROWS_MAX = 20_000

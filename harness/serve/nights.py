@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from checker.history import NO_JSON
-from harness.campaign.ranges import Measure
-from harness.serve.catalogue import FILE_MAX, CatalogueRow
-from harness.serve.tree import NotThere, Tree
+from onethrone.checker.history import NO_JSON
+from onethrone.harness.campaign.ranges import Measure
+from onethrone.harness.serve.catalogue import FILE_MAX, CatalogueRow
+from onethrone.harness.serve.tree import NotThere, Tree
 
 NIGHTS_MAX = 60
 """Maximum number of nights of a campaign, the latest ones."""

@@ -11,13 +11,13 @@ from urllib.parse import urlencode
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from harness.report.page import short
-from harness.report.times import clock, lasting
-from harness.serve import nights
-from harness.serve.catalogue import FILTERS, CatalogueRow, Query, choices, select
-from harness.serve.tree import NotThere, Tree
-from harness.serve.watching import Watched
-from harness.watch.scene import PHASES, WINDOW_NS, Scene
+from onethrone.harness.report.page import short
+from onethrone.harness.report.times import clock, lasting
+from onethrone.harness.serve import nights
+from onethrone.harness.serve.catalogue import FILTERS, CatalogueRow, Query, choices, select
+from onethrone.harness.serve.tree import NotThere, Tree
+from onethrone.harness.serve.watching import Watched
+from onethrone.harness.watch.scene import PHASES, WINDOW_NS, Scene
 
 PAGE_ROWS = 200
 FILES_MAX = 2000
@@ -44,7 +44,7 @@ NUMBERS = frozenset({"seed", "lasted", "faults", "epochs"})
 @cache
 def _environment() -> Environment:
     environment = Environment(
-        loader=PackageLoader("harness.serve", "pages"),
+        loader=PackageLoader("onethrone.harness.serve", "pages"),
         autoescape=True,
         undefined=StrictUndefined,
         trim_blocks=True,

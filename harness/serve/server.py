@@ -33,10 +33,10 @@ from pathlib import Path
 from typing import Any, BinaryIO
 from urllib.parse import parse_qsl
 
-from harness.serve import pages
-from harness.serve.catalogue import SORTS, Catalogue, Query
-from harness.serve.tree import NotThere, Tree
-from harness.serve.watching import Watching
+from onethrone.harness.serve import pages
+from onethrone.harness.serve.catalogue import SORTS, Catalogue, Query
+from onethrone.harness.serve.tree import NotThere, Tree
+from onethrone.harness.serve.watching import Watching
 
 CONNECTIONS_MAX = 48
 CONNECTIONS_MAX_PER_CLIENT = 32
@@ -50,11 +50,11 @@ CHUNK_BYTES = 256 << 10
 SNIFFED_BYTES = 4096
 
 STATIC = {
-    "report.css": ("harness.report", "text/css"),
-    "serve.css": ("harness.serve", "text/css"),
-    **dict.fromkeys(("serve.js", "part.js", "rows.js", "ask.js"), ("harness.serve", "text/javascript")),
-    **dict.fromkeys(("elements.js", "keys.js"), ("harness.report", "text/javascript")),
-    "crown.svg": ("harness.serve", "image/svg+xml"),
+    "report.css": ("onethrone.harness.report", "text/css"),
+    "serve.css": ("onethrone.harness.serve", "text/css"),
+    **dict.fromkeys(("serve.js", "part.js", "rows.js", "ask.js"), ("onethrone.harness.serve", "text/javascript")),
+    **dict.fromkeys(("elements.js", "keys.js"), ("onethrone.harness.report", "text/javascript")),
+    "crown.svg": ("onethrone.harness.serve", "image/svg+xml"),
 }
 
 OURS = (

@@ -11,9 +11,9 @@ import time
 from collections import OrderedDict
 from pathlib import Path
 
-from harness.serve.tree import NotThere, Tree
-from harness.watch.follow import Follower
-from nemesis.schedule import ScheduleError, parse
+from onethrone.harness.serve.tree import NotThere, Tree
+from onethrone.harness.watch.follow import Follower
+from onethrone.nemesis.schedule import ScheduleError, parse
 
 FOLLOWED_MAX = 8
 READ_S = 0.25

@@ -11,6 +11,6 @@ narrative   what happened, in words
 emitted     the pytest file
 """
 
-from harness.shrink.run import NotReproduced, Shrunk, shrink
+from onethrone.harness.shrink.run import NotReproduced, Shrunk, shrink
 
 __all__ = ["NotReproduced", "Shrunk", "shrink"]

@@ -16,14 +16,14 @@ from typing import Any
 
 import msgspec
 
-from checker.history import NO_JSON, why_no_json
-from harness import UsageError
-from harness.results import files
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from nemesis.schedule import Schedule, ScheduleError
-from nemesis.schedule import parse as parse_schedule
+from onethrone.checker.history import NO_JSON, why_no_json
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.nemesis.schedule import Schedule, ScheduleError
+from onethrone.nemesis.schedule import parse as parse_schedule
 
 
 class Kept(msgspec.Struct, frozen=True):

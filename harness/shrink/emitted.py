@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import textwrap
 
-from harness.shrink.case_file import Kept
+from onethrone.harness.shrink.case_file import Kept
 
 VARIABLE = "ONETHRONE_BUG"
 """The environment variable that names what is planted: a bug's name, or `none`."""
@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import os
 
-from onethrone_testing import failing_case
+from onethrone.testing import failing_case
 
 BUG = os.environ.get("{variable}", "{bug}")
 

@@ -20,13 +20,13 @@ from concurrent.futures.process import BrokenProcessPool
 from itertools import islice
 from typing import NamedTuple
 
-from checker.names import PromiseNames
-from checker.promises.base import Valid, Violation
-from harness.runs import signals
-from harness.shrink.search import BudgetSpent, Case, Seeds
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from harness.simulator.worker import make_processes
+from onethrone.checker.names import PromiseNames
+from onethrone.checker.promises.base import Valid, Violation
+from onethrone.harness.common import signals
+from onethrone.harness.shrink.search import BudgetSpent, Case, Seeds
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.worker import make_processes
 
 SEEDS = 2
 """That a case is tried on."""

@@ -17,19 +17,19 @@ from typing import NamedTuple
 
 import msgspec
 
-from checker.counted import counted
-from checker.names import CODES, current
-from harness import HarnessError, UsageError
-from harness.report import report_run
-from harness.results.extras import optional
-from harness.shrink import emitted
-from harness.shrink.case_file import Kept
-from harness.shrink.failing import Failing
-from harness.shrink.narrative import story
-from harness.shrink.search import SERVERS_MIN, BudgetSpent, Case, Search
-from harness.simulator.knobs import draw_knobs
-from harness.simulator.source_run import Given, broken_in, given
-from node import bugs
+from onethrone.checker.names import CODES, current
+from onethrone.checker.plural import plural
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.report import report_run
+from onethrone.harness.report.narrative import story
+from onethrone.harness.results.extras import optional
+from onethrone.harness.shrink import emitted
+from onethrone.harness.shrink.case_file import Kept
+from onethrone.harness.shrink.failing import Failing
+from onethrone.harness.shrink.search import SERVERS_MIN, BudgetSpent, Case, Search
+from onethrone.harness.simulator.knobs import draw_knobs
+from onethrone.harness.simulator.source_run import Given, broken_in, given
+from onethrone.node import bugs
 
 STORY = "story.txt"
 WORLDS_MAX = 500
@@ -198,13 +198,13 @@ def _first(was: Given, run: Path, promise: str, failing: Failing, budget_s: floa
     if case is None:
         wanted = promise or ", ".join(was.broken) or "any promise"
         raise NotReproduced(
-            f"{run}: its {counted(len(was.schedule.faults), 'fault')} did not break {wanted} in "
-            f"{counted(failing.runs, 'simulated world')}",
+            f"{run}: its {plural(len(was.schedule.faults), 'fault')} did not break {wanted} in "
+            f"{plural(failing.runs, 'simulated world')}",
             remedy=("A larger --budget, or more --runs, searches on.  " if failing.runs < WORLDS_MAX else "")
             + "The run itself can be repeated with `onethrone replay`, and its faults on fresh hosts with "
             "`onethrone run --schedule`.",
         )
-    faults = counted(len(case.faults), "fault")
+    faults = plural(len(case.faults), "fault")
     say(f"seed {case.seeds[0]} breaks {failing.promise}: {faults}, {case.schedule.servers} voters")
     if was.bug:
         with contextlib.suppress(BudgetSpent):  # the case fails all the same; the search ends before its first step
@@ -230,7 +230,7 @@ def _searched_worlds(
     was: Given, promise: str, failing: Failing, until: float, say: Callable[[str], None]
 ) -> Case | None:
     assert was.schedule is not None
-    faults = counted(len(was.schedule.faults), "fault breaks", "faults break")
+    faults = plural(len(was.schedule.faults), "fault breaks", "faults break")
     say(f"looking for a world in which its {faults} {promise or _or(was.broken)}")
     worlds = [Case(was.schedule, (seed,), draw_knobs(seed)) for seed in range(min(WORLDS_MAX, failing.runs_max // 2))]
     for number, case in enumerate(worlds):
@@ -241,7 +241,7 @@ def _searched_worlds(
         if _breaks(case, was, promise, failing):
             return case
         if number % 50 == 49:
-            say(f"{counted(number + 1, 'world')}, and not in one of them")
+            say(f"{plural(number + 1, 'world')}, and not in one of them")
     return None
 
 
@@ -259,7 +259,7 @@ def _searched(case: Case, failing: Failing, say: Callable[[str], None]) -> Searc
     def improved(best: Case, how: str) -> None:
         nonlocal said_at
         said_at = time.monotonic()
-        say(f"{counted(failing.runs, 'run'):>9}, {counted(len(best.faults), 'fault'):>9} left: {how}")
+        say(f"{plural(failing.runs, 'run'):>9}, {plural(len(best.faults), 'fault'):>9} left: {how}")
 
     def watch() -> None:
         if time.monotonic() - said_at >= LINE_EVERY_S:
@@ -284,5 +284,5 @@ def _searched(case: Case, failing: Failing, say: Callable[[str], None]) -> Searc
         say("interrupted: the best so far is kept")
         search.interrupted = True
         return search
-    say(f"{counted(failing.runs, 'run'):>9}: " + ("nothing smaller fails" if search.whole else "the budget is spent"))
+    say(f"{plural(failing.runs, 'run'):>9}: " + ("nothing smaller fails" if search.whole else "the budget is spent"))
     return search

@@ -38,10 +38,10 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from harness.shrink import smaller
-from harness.simulator.knobs import Knobs
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.harness.shrink import smaller
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 
 SERVERS_MIN = 3
 LEAST_FAULT_S = 0.05

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from nemesis.faults import KINDS, Fault, When
-from nemesis.schedule import Schedule, ScheduleError, parse
-from nemesis.targets import REPORTER
+from onethrone.nemesis.faults import KINDS, Fault, When
+from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.targets import REPORTER
 
 SIMPLE_SHAPES = ("", "isolate", "split", "halves", "deaf", "mute", "link", "one-way")
 SIMPLE_TARGETS = (

@@ -20,11 +20,11 @@ from typing import Any, NamedTuple, NoReturn, TypeVar
 
 import msgspec
 
-from harness import HarnessError
-from harness.simulator.knobs import Branch, Knobs, draw_knobs
-from harness.simulator.run import Fork, simulate
-from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from nemesis.schedule import Schedule
+from onethrone.harness import HarnessError
+from onethrone.harness.simulator.knobs import Branch, Knobs, draw_knobs
+from onethrone.harness.simulator.run import Fork, simulate
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.nemesis.schedule import Schedule
 
 T = TypeVar("T")
 

@@ -20,15 +20,15 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from harness.simulator.clock import MS, ORDINARY
-from harness.simulator.ground import Path, SimulatedHost, SimulatedProcess
-from harness.simulator.knobs import Knobs
-from harness.simulator.world import World
-from nemesis.faults import Resolved
-from nemesis.kinds.base import Params
-from nemesis.kinds.clock import JUMP, SKEW, STROBE
-from node.agent.storage import Disk
-from node.protocol.events import StepDown
+from onethrone.harness.simulator.clock import MS, ORDINARY
+from onethrone.harness.simulator.ground import Path, SimulatedHost, SimulatedProcess
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.world import World
+from onethrone.nemesis.faults import Resolved
+from onethrone.nemesis.kinds.base import Params
+from onethrone.nemesis.kinds.clock import JUMP, SKEW, STROBE
+from onethrone.node.agent.storage import Disk
+from onethrone.node.protocol.events import StepDown
 
 Evidence = dict[str, Any]
 Done = Callable[[Evidence], None]

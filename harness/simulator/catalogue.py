@@ -7,13 +7,13 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from checker.counted import counted
-from checker.promises.base import Valid
-from harness.runs import signals
-from harness.simulator.branching import RunRecipe
-from harness.simulator.simulated_run import SimulatedRun
-from harness.simulator.sweep import SweepSpec, make_pool
-from node import bugs
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.base import Valid
+from onethrone.harness.common import signals
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.harness.simulator.sweep import SweepSpec, make_pool
+from onethrone.node import bugs
 
 BUDGET_S, RARE_BUDGET_S = 60.0, 600.0
 """Seconds of one core within which a bug is to be found, and one that is rare."""
@@ -44,7 +44,7 @@ class BugSearch(NamedTuple):
     @property
     def in_words(self) -> str:
         seed = f"{'guided search of ' if self.guided else ''}seed {self.seed}"
-        return f"{seed} of {self.servers} servers, {counted(self.runs, 'run')}, {self.took_s:.2f} s"
+        return f"{seed} of {self.servers} servers, {plural(self.runs, 'run')}, {self.took_s:.2f} s"
 
 
 class Found(NamedTuple):
@@ -64,7 +64,7 @@ class Found(NamedTuple):
         width = max((len(search.bug) for search in self.searches), default=0)
         lines = [
             f"{s.bug:{width}}  {s.promise:14}  "
-            + (s.in_words if s.seed is not None else f"NOT FOUND in {counted(s.runs, 'run')}")
+            + (s.in_words if s.seed is not None else f"NOT FOUND in {plural(s.runs, 'run')}")
             for s in self.searches
         ]
         lines.append(f"{len(self.searches) - len(self.missed)} of {len(self.searches)} planted bugs were found.")

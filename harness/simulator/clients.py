@@ -11,15 +11,15 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from harness.simulator.clock import MS, SECOND
-from harness.simulator.ground import ClientRead, SimulatedProcess
-from harness.simulator.knobs import Knobs
-from harness.simulator.recorder import MemoryRecorder
-from harness.simulator.world import World
-from harness.workloads.registers import RECENT, ranges
-from harness.workloads.zookeeper import ROOT, path_of
-from node.protocol.events import ClientRequest, Reply
-from node.wire import packets
+from onethrone.harness.simulator.clock import MS, SECOND
+from onethrone.harness.simulator.ground import ClientRead, SimulatedProcess
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.world import World
+from onethrone.harness.workloads.registers import RECENT, ranges
+from onethrone.harness.workloads.zookeeper import ROOT, path_of
+from onethrone.node.protocol.events import ClientRequest, Reply
+from onethrone.node.wire import packets
 
 DEADLINE = 2 * SECOND
 PAUSE = 200 * MS

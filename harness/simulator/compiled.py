@@ -11,7 +11,7 @@ processes of a pool take them (`harness.simulator.worker`), where most seeds are
 4.  What is kept, replayed, deployed or debugged is always the sources' doing.  A failing seed is run again by them,
     so each failure that is told was seen by both.
 
-`ONETHRONE_COMPILED=no` leaves them out; `python -m harness.simulator.compiled` builds them.
+`ONETHRONE_COMPILED=no` leaves them out; `python -m onethrone.harness.simulator.compiled` builds them.
 """
 
 from __future__ import annotations
@@ -26,38 +26,56 @@ from importlib.abc import MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 
-from harness.simulator import hints
+from onethrone.harness.simulator import hints
 
 _ROOT = Path(__file__).parents[2]
 
 MODULES = (
-    "node.config",
-    *(f"node.protocol.{name}" for name in ("broadcast", "connections", "core", "database", "election", "events")),
-    *(f"node.protocol.{name}" for name in ("following", "leadership", "leading", "messages", "quorums", "server")),
-    *(f"node.protocol.{name}" for name in ("transactions", "votes")),
-    *(f"node.wire.{name}" for name in ("jute", "packets")),
-    *(f"node.agent.{name}" for name in ("four_letter_words", "links", "storage", "traffic")),
-    *(f"checker.{name}" for name in ("availability", "conversion", "effects", "judging", "quorums", "routing")),
-    *(f"checker.{name}" for name in ("conditions", "electorate", "history.ordering", "servers", "silence", "spells")),
-    *(f"checker.{name}" for name in ("account", "excuses")),
-    *(f"checker.promises.{name}" for name in ("convergence", "durability", "epochs", "evidence", "leadership")),
+    "onethrone.node.config",
     *(
-        f"checker.promises.{name}"
+        f"onethrone.node.protocol.{name}"
+        for name in ("broadcast", "connections", "core", "database", "election", "events")
+    ),
+    *(
+        f"onethrone.node.protocol.{name}"
+        for name in ("following", "leadership", "leading", "messages", "quorums", "server")
+    ),
+    *(f"onethrone.node.protocol.{name}" for name in ("transactions", "votes")),
+    *(f"onethrone.node.wire.{name}" for name in ("jute", "packets")),
+    *(f"onethrone.node.agent.{name}" for name in ("four_letter_words", "links", "storage", "traffic")),
+    *(
+        f"onethrone.checker.{name}"
+        for name in ("availability", "conversion", "effects", "judging", "quorums", "routing")
+    ),
+    *(
+        f"onethrone.checker.{name}"
+        for name in ("conditions", "electorate", "history.ordering", "servers", "silence", "spells")
+    ),
+    *(f"onethrone.checker.{name}" for name in ("account", "excuses")),
+    *(
+        f"onethrone.checker.promises.{name}"
+        for name in ("convergence", "durability", "epochs", "evidence", "leadership")
+    ),
+    *(
+        f"onethrone.checker.promises.{name}"
         for name in ("leader_history", "partial_connectivity", "stepping_down", "stored", "unique_leader", "votes")
     ),
-    "nemesis.conductor",
-    "harness.runs.observer",
-    *(f"harness.simulator.{name}" for name in ("agenda", "carriers", "clients", "clock", "ground", "nemesis")),
-    *(f"harness.simulator.{name}" for name in ("network", "recorder", "run", "world")),
-    *(f"node.bugs.{file.stem}" for file in sorted(_ROOT.glob("node/bugs/[!_]*.py"))),
+    "onethrone.nemesis.conductor",
+    "onethrone.harness.results.monitor",
+    *(
+        f"onethrone.harness.simulator.{name}"
+        for name in ("agenda", "carriers", "clients", "clock", "ground", "nemesis")
+    ),
+    *(f"onethrone.harness.simulator.{name}" for name in ("network", "recorder", "run", "world")),
+    *(f"onethrone.node.bugs.{file.stem}" for file in sorted(_ROOT.glob("node/bugs/[!_]*.py"))),
 )
 
 ONE_BASE = {
-    "node.protocol.leadership": (
-        "from node.protocol.transactions import Transactions\n",
-        "from node.protocol.following import Learner as Transactions\n",
+    "onethrone.node.protocol.leadership": (
+        "from onethrone.node.protocol.transactions import Transactions\n",
+        "from onethrone.node.protocol.following import Learner as Transactions\n",
     ),
-    "node.protocol.server": ("class Server(Leader, Learner):\n", "class Server(Leader):\n"),
+    "onethrone.node.protocol.server": ("class Server(Leader, Learner):\n", "class Server(Leader):\n"),
 }
 """What is written otherwise in a source before it is compiled, and how."""
 
@@ -107,7 +125,7 @@ class _Finder(MetaPathFinder):
 
 def in_use() -> bool:
     """Whether this process runs compiled modules."""
-    world = sys.modules.get("harness.simulator.world")
+    world = sys.modules.get("onethrone.harness.simulator.world")
     return world is not None and str(world.__file__).startswith(str(_BUILT))
 
 

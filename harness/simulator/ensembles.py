@@ -5,16 +5,16 @@ from __future__ import annotations
 import re
 from decimal import Decimal
 
-from harness import UsageError
-from harness.plan import schema as plans
-from harness.plan import toml
-from harness.plan.checks import wrong_voters
-from harness.plan.lines import Problem
-from harness.simulator.clock import SECOND
-from harness.simulator.knobs import Branch
-from harness.simulator.simulated_run import SimulatorSettings
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from nemesis.schedule import SEED_MAX
+from onethrone.harness import UsageError
+from onethrone.harness.common.problems import Problem
+from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan import toml
+from onethrone.harness.plan.checks import wrong_voters
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.knobs import Branch
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.nemesis.schedule import SEED_MAX
 
 _GROUPS = re.compile(r"\d{1,3}(,\d{1,3})*(/\d{1,3}(,\d{1,3})*)*")
 _BRANCHES = re.compile(r"\d{1,5}(\.\d{1,9})?:\d{1,10}(,\d{1,5}(\.\d{1,9})?:\d{1,10})*")

@@ -10,14 +10,14 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
-from harness.report import report_run
-from harness.results.explained import PASSING, Explained
-from harness.results.extras import optional, warn
-from harness.runs import signals
-from harness.simulator import passing_run, turning_point
-from harness.simulator.branching import RunRecipe
-from harness.simulator.simulated_run import SimulatedRun
-from harness.simulator.sweep import make_pool
+from onethrone.harness.common import signals
+from onethrone.harness.report import report_run
+from onethrone.harness.results.explained import PASSING, Explained
+from onethrone.harness.results.extras import optional, warn
+from onethrone.harness.simulator import passing_run, turning_point
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.harness.simulator.sweep import make_pool
 
 STEPS_MAX = 100_000
 """Maximum number of steps of the protocol cores in a run that is explained.  Steps are the same on every machine.

@@ -10,15 +10,15 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from harness.simulator.agenda import Agenda, Call, Happening
-from harness.simulator.clock import SimulatedClock
-from harness.simulator.page_cache import PageCache
-from node.agent.journal import Journal
-from node.agent.storage import Disk, StorageEffect
-from node.config import Config
-from node.protocol.events import Durable, Effect, Event
-from node.protocol.messages import Message
-from node.protocol.server import Server
+from onethrone.harness.simulator.agenda import Agenda, Call, Happening
+from onethrone.harness.simulator.clock import SimulatedClock
+from onethrone.harness.simulator.page_cache import PageCache
+from onethrone.node.agent.journal import Journal
+from onethrone.node.agent.storage import Disk, StorageEffect
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import Durable, Effect, Event
+from onethrone.node.protocol.messages import Message
+from onethrone.node.protocol.server import Server
 
 
 class LinkEnd:

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import msgspec
 
-from checker.history import NO_JSON, why_no_json
-from harness import UsageError
-from harness.results import files
-from harness.simulator.knobs import Knobs
-from harness.simulator.simulated_run import SimulatorSettings
-from nemesis.schedule import SEED_MAX, SERVERS_MAX, SERVERS_MIN
+from onethrone.checker.history import NO_JSON, why_no_json
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.nemesis.schedule import SEED_MAX, SERVERS_MAX, SERVERS_MIN
 
 INPUTS = "simulated.json"
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import msgspec
 
-from harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
-from harness.report import report_run
-from harness.results import verdict_file
-from harness.simulator.inputs import INPUTS, Inputs
-from harness.simulator.simulated_run import NAME, SimulatedRun
+from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
+from onethrone.harness.report import report_run
+from onethrone.harness.results import verdict_file
+from onethrone.harness.simulator.inputs import INPUTS, Inputs
+from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun
 
 
 def write(run: SimulatedRun, folder: Path) -> None:

@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from harness.simulator.clock import MS, US
-from nemesis import storm
-from nemesis.faults import KINDS
+from onethrone.harness.simulator.clock import MS, US
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import KINDS
 
 ORDINARY_TICK_MS = 500
 """The weather below is such as an ensemble with this tick can stand."""

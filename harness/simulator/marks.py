@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
-import node
+from onethrone import node
 
 BEYOND = {
     "leader-epoch-too-low": "a leader that does not step down for a member shut out, as ZooKeeper's",

@@ -17,20 +17,20 @@ from typing import Any
 
 import msgspec
 
-from harness import UsageError
-from harness.runs.drawing import check_events
-from harness.runs.observer import Observer
-from harness.simulator.carriers import CARRIERS, Evidence, Stage
-from harness.simulator.clock import MS, SECOND
-from harness.simulator.ground import SimulatedHost
-from harness.simulator.knobs import Knobs
-from harness.simulator.recorder import MemoryRecorder
-from harness.simulator.world import World
-from harness.systems.base import EventLines
-from nemesis.conductor import START, Arm, Conductor, Dispatch, Due, HostAnswer, Note, StopAfter, ToDo
-from nemesis.faults import Resolved, When
-from nemesis.schedule import Schedule
-from nemesis.targets import View
+from onethrone.harness import UsageError
+from onethrone.harness.plan.generator import check_events
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.simulator.carriers import CARRIERS, Evidence, Stage
+from onethrone.harness.simulator.clock import MS, SECOND
+from onethrone.harness.simulator.ground import SimulatedHost
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.world import World
+from onethrone.harness.systems.base import EventLines
+from onethrone.nemesis.conductor import START, Arm, Conductor, Dispatch, Due, HostAnswer, Note, StopAfter, ToDo
+from onethrone.nemesis.faults import Resolved, When
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import View
 
 _NO_VIEW = View(())
 """Only a fault that starts is aimed."""
@@ -72,7 +72,7 @@ class SimulatedNemesis:
         schedule: Schedule,
         knobs: Knobs,
         record: MemoryRecorder,
-        observer: Observer,
+        observer: ClusterMonitor,
         phase: Callable[[str], None],
         events: Mapping[str, EventLines],
     ) -> None:

@@ -23,12 +23,12 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from harness.simulator.agenda import Happening
-from harness.simulator.clock import MS, SECOND
-from harness.simulator.ground import FIN, RESET, Ground, LinkEnd, Path, Pipe, SimulatedLink, SimulatedProcess
-from harness.simulator.knobs import Knobs
-from node.protocol.events import Accepted, Connected, Dial, Lost, Received
-from node.protocol.messages import ELECTION, Message, QuorumPacket, SnapshotStream
+from onethrone.harness.simulator.agenda import Happening
+from onethrone.harness.simulator.clock import MS, SECOND
+from onethrone.harness.simulator.ground import FIN, RESET, Ground, LinkEnd, Path, Pipe, SimulatedLink, SimulatedProcess
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.node.protocol.events import Accepted, Connected, Dial, Lost, Received
+from onethrone.node.protocol.messages import ELECTION, Message, QuorumPacket, SnapshotStream
 
 RTO_FIRST, RTO_LONGEST = 200 * MS, 120 * SECOND
 WINDOW = 10

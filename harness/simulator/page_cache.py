@@ -11,8 +11,8 @@ Some planted bugs do not (`Core.unsynced`).  The rules are those that Linux give
 
 from __future__ import annotations
 
-from harness.simulator.clock import SECOND
-from node.agent.storage import (
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.node.agent.storage import (
     LOG,
     UNSYNCED_DIRECTORY,
     UNSYNCED_EPOCHS,
@@ -20,7 +20,7 @@ from node.agent.storage import (
     Disk,
     StorageEffect,
 )
-from node.protocol.events import AppendTxns, Durable, StoreEpoch
+from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch
 
 WRITEBACK_S = 30
 """The kernel's default, vm.dirty_expire_centisecs."""

@@ -15,12 +15,12 @@ from typing import Any
 
 import msgspec
 
-from checker.history import Op
-from checker.promises.base import Violation
-from harness.results.explained import FirstDifference
-from harness.shrink.narrative import in_words
-from harness.simulator.branching import RunRecipe
-from nemesis.schedule import SEED_MAX, Schedule
+from onethrone.checker.history import Op
+from onethrone.checker.promises.base import Violation
+from onethrone.harness.report.narrative import in_words
+from onethrone.harness.results.explained import FirstDifference
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.nemesis.schedule import SEED_MAX, Schedule
 
 FAULTS_MAX, SEEDS_MAX = 16, 8
 """Maximum numbers of runs that are tried."""

@@ -6,9 +6,9 @@ import sys
 import time
 from typing import Any
 
-from checker.counted import counted
-from harness.simulator.sweep import SweepTally
-from harness.watch.terminal import plain
+from onethrone.checker.plural import plural
+from onethrone.harness.common.terminal import plain
+from onethrone.harness.simulator.sweep import SweepTally
 
 LINE_EVERY_S = 5.0
 
@@ -52,13 +52,13 @@ class SeedsProgress:
         per_s = tally.runs / tally.wall_s if tally.wall_s else 0
         runs = tally.simulations + sum(so_far.runs for so_far in tally.searching)
         seconds = tally.seconds + sum(so_far.seconds for so_far in tally.searching)
-        pace = counted(runs, "run") if runs > tally.runs else f"{per_s:.1f} seeds/s"
+        pace = plural(runs, "run") if runs > tally.runs else f"{per_s:.1f} seeds/s"
         figures = f"{pace}, {length(seconds)} simulated, {failures} failing"
         if self._bar is not None:
             self._bar.update(self._task, completed=tally.runs, figures=figures)
         elif time.monotonic() - self._said_at >= LINE_EVERY_S:
             self._said_at = time.monotonic()
-            seeds = f"{tally.runs} of {counted(self._total, 'seed')}" if self._total else counted(tally.runs, "seed")
+            seeds = f"{tally.runs} of {plural(self._total, 'seed')}" if self._total else plural(tally.runs, "seed")
             self.say(f"{tally.wall_s:7.1f}s  {seeds}, {figures}")
 
     def end(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from checker.history import Op, OpType, encode
+from onethrone.checker.history import Op, OpType, encode
 
 
 class MemoryRecorder:

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from decimal import Decimal
 from pathlib import Path
 
-from harness.simulator.clock import SECOND
-from harness.simulator.knobs import Branch
-from harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.knobs import Branch
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
 
 
 def command(

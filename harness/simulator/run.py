@@ -15,27 +15,27 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from checker.history import History, Op
-from checker.routing import Routing
-from checker.verdict import Verdict, conclude
-from harness.results import run_op
-from harness.runs import drawing
-from harness.runs.observer import Observer
-from harness.simulator import compiled
-from harness.simulator.clients import SimulatedClients
-from harness.simulator.clock import SECOND
-from harness.simulator.knobs import Branch, Knobs, draw_knobs, paced
-from harness.simulator.nemesis import SimulatedNemesis
-from harness.simulator.recorder import MemoryRecorder
-from harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
-from harness.simulator.world import Overrun, World
-from harness.systems.base import Ensemble, Place
-from harness.systems.onethrone import EVENT_LINES, Onethrone
-from nemesis import storm
-from nemesis.schedule import Schedule
-from node import bugs
-from node.config import OBSERVER, PARTICIPANT, SNAP_COUNT, Config, Member
-from node.protocol.server import Server
+from onethrone.checker.history import History, Op
+from onethrone.checker.routing import Routing
+from onethrone.checker.verdict import Verdict, conclude
+from onethrone.harness.plan import generator
+from onethrone.harness.results import run_op
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.simulator import compiled
+from onethrone.harness.simulator.clients import SimulatedClients
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.knobs import Branch, Knobs, draw_knobs, paced
+from onethrone.harness.simulator.nemesis import SimulatedNemesis
+from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.world import Overrun, World
+from onethrone.harness.systems.base import Ensemble, Place
+from onethrone.harness.systems.onethrone import EVENT_LINES, Onethrone
+from onethrone.nemesis import storm
+from onethrone.nemesis.schedule import Schedule
+from onethrone.node import bugs
+from onethrone.node.config import OBSERVER, PARTICIPANT, SNAP_COUNT, Config, Member
+from onethrone.node.protocol.server import Server
 
 START_S, READ_S = 30.0, 30.0
 """Bounds of what comes before and after the schedule, in simulated seconds."""
@@ -119,7 +119,9 @@ def simulate(
     del run, world, record
     compiled.collect_young()
     if keep is not None:
-        from harness.simulator.keeping import write  # and with it the report: 0.1 s that most runs can do without
+        from onethrone.harness.simulator.keeping import (
+            write,  # and with it the report: 0.1 s that most runs can do without
+        )
 
         write(result, keep)
     return result
@@ -141,7 +143,7 @@ def drawn_for(seed: int, servers: int, settings: SimulatorSettings, knobs: Knobs
 def drawn(seed: int, servers: int, settings: SimulatorSettings, knobs: Knobs, value: dict[str, Any]) -> Schedule:
     """The schedule of a seed, of the seed's own kinds.  Raises ScheduleError."""
     system, _ = _system(servers, "", settings)
-    return drawing.draw(
+    return generator.draw(
         value,
         settings.duration_s,
         system.profile().detect_s,
@@ -229,7 +231,7 @@ class _SimulatedRun:
         self.world.bug = value["bug"] or ""
         self.record = MemoryRecorder(lambda: self.world.now)
         observers = [name for name, e in ensemble.items() if e["role"] == "observer"]
-        self.observer = Observer(self.record, ensemble, observers, _Quiet())  # type: ignore[arg-type]
+        self.observer = ClusterMonitor(self.record, ensemble, observers, _Quiet())  # type: ignore[arg-type]
         self.clients = SimulatedClients(self.world, self.record, knobs, seed)
         self.nemesis = SimulatedNemesis(
             self.world, schedule, knobs, self.record, self.observer, self.on_phase, EVENT_LINES

@@ -6,12 +6,12 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from checker.history import Op, encode
-from checker.promises.base import Valid
-from checker.verdict import Verdict
-from harness.simulator.knobs import Knobs
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from nemesis.schedule import Schedule
+from onethrone.checker.history import Op, encode
+from onethrone.checker.promises.base import Valid
+from onethrone.checker.verdict import Verdict
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.nemesis.schedule import Schedule
 
 DURATION_S = 60.0
 NAME = "simulated"

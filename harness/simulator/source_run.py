@@ -12,20 +12,21 @@ from pathlib import Path
 
 import msgspec
 
-from checker import names
-from checker.history import NO_JSON
-from harness import UsageError
-from harness.results import files, run_op
-from harness.runs.drawing import check_events
-from harness.simulator import ensembles
-from harness.simulator.inputs import Inputs
-from harness.simulator.knobs import Knobs
-from harness.simulator.simulated_run import SimulatorSettings
-from harness.systems import registry
-from harness.systems.base import Ensemble, events_of
-from nemesis import schedule as schedules
-from nemesis.schedule import Schedule, ScheduleError
-from nemesis.wording import listed
+from onethrone.checker import names
+from onethrone.checker.history import NO_JSON
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.plan.generator import check_events
+from onethrone.harness.results import run_op
+from onethrone.harness.simulator import ensembles
+from onethrone.harness.simulator.inputs import Inputs
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Ensemble, events_of
+from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.schedule import Schedule, ScheduleError
+from onethrone.nemesis.wording import listed
 
 DURATION_MAX_S = 86_400.0
 """Of simulated time, as with --time-limit; a schedule of a run on hosts may be longer."""
@@ -118,9 +119,9 @@ def _not_simulated(folder: Path, system: str, *options: str) -> UsageError:
 
 def _of_plan(path: Path, schedule: Schedule) -> Given:
     """What a run on hosts was: its ensemble's settings, and its planted bug."""
-    from harness.plan import checks
-    from harness.plan import schema as plans
-    from harness.plan.file import read
+    from onethrone.harness.plan import checks
+    from onethrone.harness.plan import schema as plans
+    from onethrone.harness.plan.file import read
 
     try:
         plan = read(path)

@@ -35,16 +35,16 @@ from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from checker.counted import counted
-from checker.groups import combine
-from checker.promises.base import Valid
-from checker.summary import Longest
-from harness.runs import signals
-from harness.simulator.branching import RunRecipe
-from harness.simulator.guided import search as guided
-from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from harness.simulator.worker import make_processes
-from nemesis.schedule import Schedule
+from onethrone.checker.groups import combine
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.base import Valid
+from onethrone.checker.summary import Longest
+from onethrone.harness.common import signals
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.guided import search as guided
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.worker import make_processes
+from onethrone.nemesis.schedule import Schedule
 
 BATCH = 8
 """Seeds of a batch: enough work that handing it out costs little (one seed takes 0.03 s, compiled)."""
@@ -311,7 +311,7 @@ class Sweep:
             tally.add(batch, Done((so_far,), {}, 0.0))
         tally.searching = []
         if tally.runs and not self._spec.bug and not tally.canary_found:
-            runs = counted(tally.canary_runs, "run")
+            runs = plural(tally.canary_runs, "run")
             tally.troubles.append(
                 f"the canary {CANARY!r}, a planted bug, was not found in {runs}: the harness is blind"
             )

@@ -16,12 +16,12 @@ from collections.abc import Sequence
 from concurrent.futures import Executor
 from itertools import pairwise
 
-from checker.history import Op
-from checker.promises.base import Violation
-from harness.results.explained import TurningPoint
-from harness.runs import signals
-from harness.shrink.narrative import in_words
-from harness.simulator.branching import RunRecipe, continued
+from onethrone.checker.history import Op
+from onethrone.checker.promises.base import Violation
+from onethrone.harness.common import signals
+from onethrone.harness.report.narrative import in_words
+from onethrone.harness.results.explained import TurningPoint
+from onethrone.harness.simulator.branching import RunRecipe, continued
 
 SEEDS = 10
 POINTS = 6

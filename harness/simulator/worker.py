@@ -11,7 +11,7 @@ from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import parent_process
 from multiprocessing.context import SpawnContext, SpawnProcess
 
-from harness.simulator import compiled
+from onethrone.harness.simulator import compiled
 
 
 def make_processes(jobs: int) -> ProcessPoolExecutor:
@@ -53,7 +53,7 @@ def _prepare() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_die_with_parent, daemon=True).start()
     compiled.use()
-    from harness.simulator import run  # noqa: F401 - so that it is loaded by now
+    from onethrone.harness.simulator import run  # noqa: F401 - so that it is loaded by now
 
     compiled.collect_seldom()
 

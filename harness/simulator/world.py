@@ -22,17 +22,17 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from harness.simulator.agenda import Happening
-from harness.simulator.clock import MS, SECOND, SimulatedClock
-from harness.simulator.ground import ClientRead, Ground, SimulatedHost, SimulatedProcess
-from harness.simulator.knobs import Knobs, pace
-from harness.simulator.network import Network
-from harness.simulator.page_cache import PageCache
-from node.agent.agent import EXIT_DISK, code_version
-from node.agent.journal import Journal
-from node.agent.storage import Disk, StorageError
-from node.config import Config
-from node.protocol.events import (
+from onethrone.harness.simulator.agenda import Happening
+from onethrone.harness.simulator.clock import MS, SECOND, SimulatedClock
+from onethrone.harness.simulator.ground import ClientRead, Ground, SimulatedHost, SimulatedProcess
+from onethrone.harness.simulator.knobs import Knobs, pace
+from onethrone.harness.simulator.network import Network
+from onethrone.harness.simulator.page_cache import PageCache
+from onethrone.node.agent.agent import EXIT_DISK, code_version
+from onethrone.node.agent.journal import Journal
+from onethrone.node.agent.storage import Disk, StorageError
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import (
     Accepted,
     Connected,
     Dial,
@@ -49,7 +49,7 @@ from node.protocol.events import (
     SetTimer,
     TimerDue,
 )
-from node.protocol.server import Server
+from onethrone.node.protocol.server import Server
 
 LONGEST_DOOM = 400 * MS
 """A server that is to die between two effects dies after this in any case."""

@@ -14,8 +14,8 @@ import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from checker.names import ORDER, REPORTED
-from harness.systems.base import (
+from onethrone.checker.names import ORDER, REPORTED
+from onethrone.harness.systems.base import (
     Claim,
     Command,
     Ensemble,
@@ -28,9 +28,9 @@ from harness.systems.base import (
     events_of,
     status_of,
 )
-from harness.systems.running import Questioned, RunningServer
-from harness.workloads.base import Connect
-from nemesis.faults import KINDS
+from onethrone.harness.systems.running import Questioned, RunningServer
+from onethrone.harness.workloads.base import Connect
+from onethrone.nemesis.faults import KINDS
 
 LOG = "server.log"
 LOG_MAX = 256 << 20

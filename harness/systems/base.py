@@ -34,7 +34,7 @@ from typing import Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
-from harness.workloads.base import Clients, Connect
+from onethrone.harness.workloads.base import Clients, Connect
 
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 

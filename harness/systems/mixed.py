@@ -24,9 +24,9 @@ from typing import Any
 
 import msgspec
 
-from harness import UsageError
-from harness.systems import notation, registry
-from harness.systems.base import (
+from onethrone.harness import UsageError
+from onethrone.harness.systems import notation, registry
+from onethrone.harness.systems.base import (
     Asked,
     Claim,
     Command,
@@ -46,7 +46,7 @@ from harness.systems.base import (
     events_of,
     status_of,
 )
-from harness.workloads.base import Clients, Connect
+from onethrone.harness.workloads.base import Clients, Connect
 
 _STRENGTH = ("always", "within", "reported")
 

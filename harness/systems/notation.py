@@ -24,7 +24,7 @@ import tomllib
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from harness import UsageError
+from onethrone.harness import UsageError
 
 FILE = ".toml"
 """The suffix of a file that describes a system."""

@@ -7,9 +7,9 @@ from typing import Any
 
 import msgspec
 
-from checker.history import NO_JSON
-from harness.hosts import archive
-from harness.systems.base import (
+from onethrone.checker.history import NO_JSON
+from onethrone.harness.common import archive
+from onethrone.harness.systems.base import (
     Command,
     Ensemble,
     EventLines,
@@ -23,10 +23,10 @@ from harness.systems.base import (
     Stored,
     Unreadable,
 )
-from harness.systems.zookeeper import epoch_files
-from harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
-from harness.workloads.zookeeper import ZooKeeperClients
-from node import bugs
+from onethrone.harness.systems.zookeeper import epoch_files
+from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
+from onethrone.harness.workloads.zookeeper import ZooKeeperClients
+from onethrone.node import bugs
 
 ARCHIVE = "onethrone-node.pyz"
 EVENTS, JOURNAL, OUTPUT = "events.jsonl", "journal.jsonl", "server.log"
@@ -108,7 +108,7 @@ class Onethrone:
 
     def files(self, host: str) -> dict[str, bytes]:
         return {
-            ARCHIVE: archive.build("node", compiled=True),
+            ARCHIVE: archive.build("onethrone.node", compiled=True),
             "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, {"maxClientCnxns": "256"}),
             "data/myid": b"%d\n" % self._ensemble.places[host].sid,
         }

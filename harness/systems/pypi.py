@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from harness import UsageError
+from onethrone.harness import UsageError
 
 DEADLINE_S = 300
 _VERSION = re.compile(r"\d[\w.]{0,40}")

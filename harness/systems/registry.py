@@ -20,15 +20,15 @@ from pathlib import Path
 
 import msgspec
 
-from harness import UsageError
-from harness.results import origin
-from harness.systems.base import Ensemble, System
-from harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
+from onethrone.harness import UsageError
+from onethrone.harness.common import origin
+from onethrone.harness.systems.base import Ensemble, System
+from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
-_DESCRIBED = "harness.systems.described.system"
-_PYPROJECT = Path(__file__).parents[2] / "pyproject.toml"
+_DESCRIBED = "onethrone.harness.systems.described.system"
+_PYPROJECT = Path(__file__).parents[3] / "pyproject.toml"
 
 
 @cache

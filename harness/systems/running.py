@@ -1,6 +1,6 @@
 """Servers that run already: what their hosts show of them, and what a system can tell from that.
 
-The model.  A plan with the table `[attach]` says how a server is found on its host.  `harness.hosts.running` finds it,
+The model.  A plan with the table `[attach]` says how a server is found on its host.  `harness.runs.discovery` finds it,
 as a `RunningServer`.  A system that is `Attachable` reads the rest (who takes part, at which addresses, with which
 limits) from the servers' own configuration, and nothing of theirs is ever written.
 """
@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, runtime_checkable
 
-from harness.systems.base import Life, Said
+from onethrone.harness.systems.base import Life, Said
 
 
 @dataclass(frozen=True)

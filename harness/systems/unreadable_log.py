@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from harness import UsageError
+from onethrone.harness import UsageError
 
 SAMPLE_MAX = 300
 """Maximum number of characters that are shown of a line."""

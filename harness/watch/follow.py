@@ -20,13 +20,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO
 
-from checker.counted import counted
-from checker.history import LINE_BYTES_MAX, NO_JSON, Op, Ordered, decode
-from checker.promises.base import Violation
-from checker.routing import Routing
-from checker.vacuity import SILENCE
-from checker.vocabulary import ValueProblem
-from harness.watch.scene import Scene
+from onethrone.checker.history import LINE_BYTES_MAX, NO_JSON, Op, Ordered, decode
+from onethrone.checker.plural import plural
+from onethrone.checker.promises.base import Violation
+from onethrone.checker.routing import Routing
+from onethrone.checker.vacuity import SILENCE
+from onethrone.checker.vocabulary import ValueProblem
+from onethrone.harness.watch.scene import Scene
 
 ORDER_NS = 2 * 1_000_000_000
 
@@ -85,7 +85,7 @@ class SoFar:
         if self.trouble:
             said = f"it cannot be judged while it goes on: {self.trouble}"
         elif found:
-            said = f"{counted(len(found), 'violation')} found so far; the first: {found[0].message}"
+            said = f"{plural(len(found), 'violation')} found so far; the first: {found[0].message}"
         else:
             said = "no violation found so far"
         if suspected:

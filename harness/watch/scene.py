@@ -25,8 +25,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from checker.history import Op
-from checker.vocabulary import PHASES_OF_0_1
+from onethrone.checker.history import Op
+from onethrone.checker.vocabulary import PHASES_OF_0_1
 
 WINDOW_NS = 90 * 1_000_000_000
 """How far back the strips of servers and faults reach."""

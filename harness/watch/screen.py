@@ -32,12 +32,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TextIO
 
-from checker.counted import counted
-from harness.watch.follow import Follower
-from harness.watch.progress import Progress
-from harness.watch.scene import PHASES, FaultSeen, Scene, SceneServer
-from harness.watch.terminal import printable
-from nemesis.schedule import ScheduleError, load
+from onethrone.checker.plural import plural
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.common.terminal import printable
+from onethrone.harness.watch.follow import Follower
+from onethrone.harness.watch.scene import PHASES, FaultSeen, Scene, SceneServer
+from onethrone.nemesis.schedule import ScheduleError, load
 
 LOG = logging.getLogger("onethrone.screen")
 
@@ -214,7 +214,7 @@ def frame(follower: Follower, columns: int, rows: int) -> list[list[Part]]:
     shown = servers if len(servers) <= room else servers[: max(0, room - 1)]
     lines = [_server(scene, server, columns) for server in shown]
     if len(shown) < len(servers):
-        lines.append([(f"and {counted(len(servers) - len(shown), 'more server')}", DIM)])
+        lines.append([(f"and {plural(len(servers) - len(shown), 'more server')}", DIM)])
     return [*head, *lines[:room], *rest][: max(1, rows - 1)]
 
 
@@ -282,13 +282,13 @@ def _clients(scene: Scene) -> list[Part]:
 def _so_far(follower: Follower, columns: int) -> list[list[Part]]:
     scene, so_far = follower.scene, follower.so_far
     found = so_far.found
-    counts = f" · {counted(len(scene.epochs), 'epoch')} · {counted(scene.verified, 'fault')} verified"
+    counts = f" · {plural(len(scene.epochs), 'epoch')} · {plural(scene.verified, 'fault')} verified"
     if so_far.trouble:
         return [[("so far   ", DIM), (so_far.sentence, YELLOW), (counts, "")]]
     if not found and not so_far.suspected:
         return [[("so far   ", DIM), ("no violation found", GREEN), (counts, "")]]
     return [
-        [("so far   ", DIM), (f"{counted(len(found), 'violation')} found", RED if found else ""),
+        [("so far   ", DIM), (f"{plural(len(found), 'violation')} found", RED if found else ""),
          (f", {len(so_far.suspected)} suspected" if so_far.suspected else "", YELLOW), (counts, "")],
         [("         ", ""), (f"{(found or so_far.suspected)[0].message}", RED if found else YELLOW)],
     ]  # fmt: skip

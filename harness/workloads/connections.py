@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 
-from harness.workloads.base import Failed, SocketLike, Unknown
+from onethrone.harness.workloads.base import Failed, SocketLike, Unknown
 
 
 class ClientSession:

@@ -19,8 +19,8 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from harness.workloads.base import Connect, Failed, SocketLike
-from harness.workloads.connections import ClientSession, in_words
+from onethrone.harness.workloads.base import Connect, Failed, SocketLike
+from onethrone.harness.workloads.connections import ClientSession, in_words
 
 PREFIX, AFTER = b"onethrone/", b"onethrone0"
 """The keys of all registers, and the first key after them."""

@@ -14,8 +14,8 @@ import json
 import time
 from typing import Any
 
-from harness.workloads.base import Connect, Failed
-from harness.workloads.connections import ClientSession, in_words
+from onethrone.harness.workloads.base import Connect, Failed
+from onethrone.harness.workloads.connections import ClientSession, in_words
 
 ANSWER_BYTES_MAX = 64 << 20
 

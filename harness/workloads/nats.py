@@ -14,9 +14,9 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from harness.workloads.base import Connect, Failed, SocketLike
-from harness.workloads.connections import ClientSession, hang_up, in_words
-from harness.workloads.nats_session import USER, NatsError, NatsSession, NobodyAnswers
+from onethrone.harness.workloads.base import Connect, Failed, SocketLike
+from onethrone.harness.workloads.connections import ClientSession, hang_up, in_words
+from onethrone.harness.workloads.nats_session import USER, NatsError, NatsSession, NobodyAnswers
 
 NOT_FOUND = 10037
 """The code for: the stream has no such message."""

@@ -31,9 +31,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
-from checker.history import OpType, Writer
-from harness import HarnessError, UsageError, unexpected
-from harness.workloads.base import ClientError, Clients, Failed, RegisterClient, SocketLike
+from onethrone.checker.history import OpType, Writer
+from onethrone.harness import HarnessError, UsageError, unexpected
+from onethrone.harness.workloads.base import ClientError, Clients, Failed, RegisterClient, SocketLike
 
 LOG = logging.getLogger("onethrone.workload")
 

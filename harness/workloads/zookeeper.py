@@ -33,8 +33,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from types import TracebackType
 
-from harness.workloads.base import ClientError, Connect, Failed, SocketLike, Unknown
-from harness.workloads.connections import ClientSession, hang_up, in_words
+from onethrone.harness.workloads.base import ClientError, Connect, Failed, SocketLike, Unknown
+from onethrone.harness.workloads.connections import ClientSession, hang_up, in_words
 
 CREATE, EXISTS, GET_DATA, GET_CHILDREN, SYNC, PING, CLOSE_SESSION = 1, 3, 4, 8, 9, 11, -11
 

@@ -17,9 +17,9 @@ import sys
 import time
 from typing import Callable, Dict, List, Optional
 
-from nemesis.injector import relay
-from nemesis.injector.errors import Refused
-from nemesis.injector.pace import PACE
+from onethrone.nemesis.injector import relay
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.pace import PACE
 
 WRONG_USAGE = 254
 FAILED = 255
@@ -45,7 +45,7 @@ def main(arguments: Optional[List[str]] = None) -> int:
     if options.command == "attach":
         return attach(os.path.join(folder, "socket"))
     # Only now: while a relay starts, the lease runs, and a slow host takes seconds to import the rest.
-    from nemesis.injector import abilities, guardian, leftovers
+    from onethrone.nemesis.injector import abilities, guardian, leftovers
 
     answers: Dict[str, Callable[[], object]] = {
         "abilities": abilities.probe_at_once,
@@ -103,7 +103,7 @@ def _become_resident(folder: str, path: str, lease_s: float, writing: int) -> No
     """Never returns."""
     import traceback
 
-    from nemesis.injector import net
+    from onethrone.nemesis.injector import net
 
     def say(answer: object) -> None:
         os.write(writing, json.dumps(answer).encode() + b"\n")
@@ -146,9 +146,9 @@ def _leave_the_channel(folder: str) -> None:
 
 
 def _serve_alone(folder: str, path: str, lease_s: float, say: Callable[[object], None]) -> None:
-    from nemesis.injector.guardian import Guard
-    from nemesis.injector.leftovers import abandon, still_broken
-    from nemesis.injector.resident import Resident
+    from onethrone.nemesis.injector.guardian import Guard
+    from onethrone.nemesis.injector.leftovers import abandon, still_broken
+    from onethrone.nemesis.injector.resident import Resident
 
     stuck = still_broken(os.path.dirname(os.path.dirname(folder)))
     if stuck:

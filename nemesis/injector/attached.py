@@ -30,11 +30,11 @@ import tempfile
 import time
 from typing import Any, Callable, Dict, Generator, List, Optional, Tuple
 
-from nemesis.injector import linux
-from nemesis.injector.errors import Refused
-from nemesis.injector.pace import PACE
-from nemesis.injector.processes import DEFAULT_STOP_S, Op, ServerProcess
-from nemesis.injector.triggers import Later
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.pace import PACE
+from onethrone.nemesis.injector.processes import DEFAULT_STOP_S, Op, ServerProcess
+from onethrone.nemesis.injector.triggers import Later
 
 LOOK_S = 0.05
 """Seconds between two looks at whether the process is there."""

@@ -40,10 +40,10 @@ import sys
 import time
 from typing import Any, Dict, Generator, List, NamedTuple, Optional
 
-from nemesis.injector import linux
-from nemesis.injector.abilities import faketime_library
-from nemesis.injector.errors import Refused
-from nemesis.injector.pace import PACE
+from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.abilities import faketime_library
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.pace import PACE
 
 SECOND = 1_000_000_000
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Dict, Set
 
-from nemesis.injector.host import Host
-from nemesis.injector.processes import Op
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.processes import Op
 
 
 class Deed:

@@ -23,13 +23,13 @@ import tempfile
 import time
 from typing import Any, Dict, Generator, List, Optional, Set, Type
 
-from nemesis.injector import abilities, clocks, net, queues, retries, wall_clock
-from nemesis.injector.deed import Deed
-from nemesis.injector.disk_deeds import DiskDeed, FillDeed, LieDeed
-from nemesis.injector.errors import Refused
-from nemesis.injector.host import Host
-from nemesis.injector.pace import PACE
-from nemesis.injector.processes import Op, ServerProcess
+from onethrone.nemesis.injector import abilities, clocks, net, queues, retries, wall_clock
+from onethrone.nemesis.injector.deed import Deed
+from onethrone.nemesis.injector.disk_deeds import DiskDeed, FillDeed, LieDeed
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.pace import PACE
+from onethrone.nemesis.injector.processes import Op, ServerProcess
 
 CLOCK_GAP_S = 0.06
 """Seconds between the two readings that show a clock's rate: long against the blur of a reading, short to wait for."""

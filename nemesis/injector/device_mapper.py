@@ -16,7 +16,7 @@ import os
 import struct
 from typing import Tuple
 
-from nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.errors import Refused
 
 CONTROL = "/dev/mapper/control"
 

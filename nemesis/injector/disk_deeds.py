@@ -8,12 +8,12 @@ from __future__ import annotations
 import time
 from typing import Any, Dict, Set
 
-from nemesis.injector.deed import Deed
-from nemesis.injector.errors import Refused, Unsure
-from nemesis.injector.host import Host
-from nemesis.injector.mapped import TICK_MS
-from nemesis.injector.pace import PACE
-from nemesis.injector.processes import Op
+from onethrone.nemesis.injector.deed import Deed
+from onethrone.nemesis.injector.errors import Refused, Unsure
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.mapped import TICK_MS
+from onethrone.nemesis.injector.pace import PACE
+from onethrone.nemesis.injector.processes import Op
 
 FILLING_S = 2.0
 """Maximum seconds to look for an instant at which the server does not write."""

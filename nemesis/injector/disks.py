@@ -13,8 +13,8 @@ import os
 from fnmatch import fnmatchcase
 from typing import Callable, Dict, Iterable, List, Tuple
 
-from nemesis.injector.errors import Refused
-from nemesis.injector.inotify import MOVED_HERE, WRITTEN, Inotify
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.inotify import MOVED_HERE, WRITTEN, Inotify
 
 FILES_MAX, BYTES_MAX = 1000, 1 << 16
 """Maximum number of files that are read at once, and of the bytes in all of them."""

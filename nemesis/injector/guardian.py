@@ -29,9 +29,9 @@ import time
 import traceback
 from typing import Any, Dict, List, Optional
 
-from nemesis.injector import attached, clocks, linux, mapped, net, queues, wall_clock
-from nemesis.injector.errors import Refused
-from nemesis.injector.volume import unmount
+from onethrone.nemesis.injector import attached, clocks, linux, mapped, net, queues, wall_clock
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.volume import unmount
 
 DELETING_S = 20.0
 """Maximum seconds to try again to remove the rules of the network."""

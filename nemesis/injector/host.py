@@ -7,15 +7,15 @@ import os
 import sys
 from typing import Any, Callable, Dict, Iterable, Optional
 
-from nemesis.injector import net, queues
-from nemesis.injector.attached import AttachedServer
-from nemesis.injector.disks import WatchedDisks
-from nemesis.injector.errors import Refused
-from nemesis.injector.mapped import MappedDisk
-from nemesis.injector.processes import Op, ServerProcess
-from nemesis.injector.triggers import Later, Triggers
-from nemesis.injector.volume import Volume, unmount
-from nemesis.injector.wall_clock import ShiftedClock
+from onethrone.nemesis.injector import net, queues
+from onethrone.nemesis.injector.attached import AttachedServer
+from onethrone.nemesis.injector.disks import WatchedDisks
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.mapped import MappedDisk
+from onethrone.nemesis.injector.processes import Op, ServerProcess
+from onethrone.nemesis.injector.triggers import Later, Triggers
+from onethrone.nemesis.injector.volume import Volume, unmount
+from onethrone.nemesis.injector.wall_clock import ShiftedClock
 
 
 class Host:

@@ -19,10 +19,10 @@ import shutil
 import time
 from typing import Any, Dict, List, Optional
 
-from nemesis.injector import linux, net, queues
-from nemesis.injector.errors import NotInstalled, Refused
-from nemesis.injector.guardian import STATE, heal_folder
-from nemesis.injector.pace import PACE
+from onethrone.nemesis.injector import linux, net, queues
+from onethrone.nemesis.injector.errors import NotInstalled, Refused
+from onethrone.nemesis.injector.guardian import STATE, heal_folder
+from onethrone.nemesis.injector.pace import PACE
 
 YOUNG_S = 900.0
 """More than a run needs before its injector, and after it."""

@@ -30,10 +30,10 @@ import time
 from concurrent.futures import Future
 from typing import Any, Callable, Dict, Generator, List, NamedTuple, Optional, Sequence, Set, TypeVar
 
-from nemesis.injector import device_mapper
-from nemesis.injector.errors import Refused
-from nemesis.injector.pace import PACE
-from nemesis.injector.volume import run, unmount
+from onethrone.nemesis.injector import device_mapper
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.pace import PACE
+from onethrone.nemesis.injector.volume import run, unmount
 
 SIZE_BYTES = 1 << 30
 """The size of the disk.  The host's own disk has only what is written."""

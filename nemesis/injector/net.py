@@ -32,9 +32,9 @@ import subprocess
 import time
 from typing import Any, Dict, List, NamedTuple, Optional, Tuple
 
-from nemesis.injector import TABLE, queues
-from nemesis.injector.errors import NotInstalled, Refused
-from nemesis.injector.pace import PACE
+from onethrone.nemesis.injector import TABLE, queues
+from onethrone.nemesis.injector.errors import NotInstalled, Refused
+from onethrone.nemesis.injector.pace import PACE
 
 Link = Dict[str, Any]
 

@@ -43,15 +43,15 @@ import contextlib
 import os
 from typing import Any, Callable, Dict, Generator, List, Set
 
-from nemesis.injector import abilities, net
-from nemesis.injector.attached import AttachedServer, check_attached
-from nemesis.injector.deed import Deed
-from nemesis.injector.deeds import DEEDS
-from nemesis.injector.errors import Refused, Unsure
-from nemesis.injector.host import Host
-from nemesis.injector.mapped import MOUNT_S, MappedDisk
-from nemesis.injector.processes import Op, ServerProcess, check_definition
-from nemesis.injector.volume import Volume
+from onethrone.nemesis.injector import abilities, net
+from onethrone.nemesis.injector.attached import AttachedServer, check_attached
+from onethrone.nemesis.injector.deed import Deed
+from onethrone.nemesis.injector.deeds import DEEDS
+from onethrone.nemesis.injector.errors import Refused, Unsure
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.mapped import MOUNT_S, MappedDisk
+from onethrone.nemesis.injector.processes import Op, ServerProcess, check_definition
+from onethrone.nemesis.injector.volume import Volume
 
 
 class Operations:

@@ -22,9 +22,9 @@ import subprocess
 import time
 from typing import Any, Callable, Dict, Generator, List, Optional, Set
 
-from nemesis.injector import clocks, disks, linux
-from nemesis.injector.errors import Refused
-from nemesis.injector.pace import PACE
+from onethrone.nemesis.injector import clocks, disks, linux
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.pace import PACE
 
 Op = Generator[float, None, Dict[str, Any]]
 """An operation in progress: yields seconds to wait, returns what was verified."""

@@ -29,15 +29,15 @@ import time
 import traceback
 from typing import Any, Callable, Deque, Dict, Generator, List, Optional, Tuple
 
-from nemesis.injector import PROTOCOL, net
-from nemesis.injector.errors import Refused, Unsure
-from nemesis.injector.guardian import Guard
-from nemesis.injector.host import Host
-from nemesis.injector.operations import Operations
-from nemesis.injector.pace import PACE
-from nemesis.injector.stamps import stamp
-from nemesis.injector.starvation import Gauge
-from nemesis.injector.tails import Tail
+from onethrone.nemesis.injector import PROTOCOL, net
+from onethrone.nemesis.injector.errors import Refused, Unsure
+from onethrone.nemesis.injector.guardian import Guard
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.operations import Operations
+from onethrone.nemesis.injector.pace import PACE
+from onethrone.nemesis.injector.stamps import stamp
+from onethrone.nemesis.injector.starvation import Gauge
+from onethrone.nemesis.injector.tails import Tail
 
 LINE_MAX_BYTES = 1 << 20
 """Maximum length of a request."""

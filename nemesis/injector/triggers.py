@@ -23,9 +23,9 @@ import os
 import time
 from typing import Any, Callable, Dict, List, Optional, Set
 
-from nemesis.injector.errors import Refused
-from nemesis.injector.inotify import MODIFIED, Inotify
-from nemesis.injector.tails import LINE_MAX_BYTES, Tail
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.inotify import MODIFIED, Inotify
+from onethrone.nemesis.injector.tails import LINE_MAX_BYTES, Tail
 
 LINES_MAX, TEXTS_MAX, TEXT_MAX_CHARS = 8, 8, 500
 """Maximum number of lines of an event, of texts in a line, and of characters in a text."""

@@ -31,7 +31,7 @@ from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
-from nemesis.wording import links_of, listed
+from onethrone.nemesis.wording import links_of, listed
 
 Params = dict[str, Any]
 Order = dict[str, Any]

@@ -6,8 +6,8 @@ import random
 from collections.abc import Mapping
 from typing import Any
 
-from nemesis.kinds.base import Card, Fault, FaultError, OnServers, Param, Params, log_uniform
-from nemesis.wording import listed
+from onethrone.nemesis.kinds.base import Card, Fault, FaultError, OnServers, Param, Params, log_uniform
+from onethrone.nemesis.wording import listed
 
 JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
 

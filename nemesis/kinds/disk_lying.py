@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from nemesis.kinds.base import Card, OnServers, Params
+from onethrone.nemesis.kinds.base import Card, OnServers, Params
 
 
 class DiskLying(OnServers):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from nemesis.kinds.base import PERCENT, AtSender, Card, Params
+from onethrone.nemesis.kinds.base import PERCENT, AtSender, Card, Params
 
 
 class Duplicate(AtSender):

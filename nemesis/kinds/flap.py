@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from nemesis.kinds.base import Card, OnLinks, Order, Param, Params, log_uniform
+from onethrone.nemesis.kinds.base import Card, OnLinks, Order, Param, Params, log_uniform
 
 
 class Flap(OnLinks):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from nemesis.kinds.base import PERCENT, Card, OnLinks, Params
+from onethrone.nemesis.kinds.base import PERCENT, Card, OnLinks, Params
 
 
 class PacketLoss(OnLinks):

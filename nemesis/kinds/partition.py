@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from nemesis.kinds.base import Card, OnLinks, Params
-from nemesis.wording import links_of
+from onethrone.nemesis.kinds.base import Card, OnLinks, Params
+from onethrone.nemesis.wording import links_of
 
 
 class Partition(OnLinks):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nemesis.kinds.base import OUTSIDE, Card, OnServers
+from onethrone.nemesis.kinds.base import OUTSIDE, Card, OnServers
 
 
 class PowerCut(OnServers):

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from nemesis.kinds.base import Card, Fault, FaultError, OnServers
+from onethrone.nemesis.kinds.base import Card, Fault, FaultError, OnServers
 
 
 class RollingRestart(OnServers):

@@ -38,17 +38,17 @@ import traceback
 from collections import deque
 from typing import Any, Deque, Dict, List, Optional, Tuple, Type
 
-import node
-from node.agent.addresses import BindError
-from node.agent.client_port import ClientPort
-from node.agent.clock import host_monotonic_ns
-from node.agent.complaints import Complaints
-from node.agent.journal import Journal
-from node.agent.links import Links
-from node.agent.storage import Storage
-from node.agent.turns import Turns
-from node.config import Config
-from node.protocol.events import (
+from onethrone import node
+from onethrone.node.agent.addresses import BindError
+from onethrone.node.agent.client_port import ClientPort
+from onethrone.node.agent.clock import host_monotonic_ns
+from onethrone.node.agent.complaints import Complaints
+from onethrone.node.agent.journal import Journal
+from onethrone.node.agent.links import Links
+from onethrone.node.agent.storage import Storage
+from onethrone.node.agent.turns import Turns
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import (
     AppendTxns,
     Dial,
     Effect,
@@ -62,9 +62,9 @@ from node.protocol.events import (
     SetTimer,
     TimerDue,
 )
-from node.protocol.messages import Txn
-from node.protocol.server import Server
-from node.wire.jute import WireError
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire.jute import WireError
 
 EXIT_OK, EXIT_FAILED, EXIT_DISK, EXIT_PORT, EXIT_USAGE = 0, 1, 10, 14, 254
 STDERR = 2

@@ -30,16 +30,16 @@ import time
 from collections import deque
 from typing import Callable, Deque, Dict, List, NamedTuple, Optional, Tuple, cast
 
-from node.agent import four_letter_words
-from node.agent.addresses import listen
-from node.agent.traffic import Traffic
-from node.agent.turns import Turns
-from node.config import MAX_CLIENTS, Config
-from node.protocol.events import ClientRequest, Event, Reply, StepDown
-from node.protocol.messages import LEADING
-from node.protocol.server import Server
-from node.wire import jute, packets
-from node.wire.jute import WireError
+from onethrone.node.agent import four_letter_words
+from onethrone.node.agent.addresses import listen
+from onethrone.node.agent.traffic import Traffic
+from onethrone.node.agent.turns import Turns
+from onethrone.node.config import MAX_CLIENTS, Config
+from onethrone.node.protocol.events import ClientRequest, Event, Reply, StepDown
+from onethrone.node.protocol.messages import LEADING
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire import jute, packets
+from onethrone.node.wire.jute import WireError
 
 MAX_QUEUED = 64
 MAX_UNSENT = 1024 * 1024

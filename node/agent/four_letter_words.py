@@ -17,10 +17,10 @@ import json
 import time
 from typing import Callable, Dict, List, NamedTuple, Optional, Tuple
 
-from node.agent.traffic import Traffic
-from node.protocol.messages import FOLLOWING, LEADING, STATE_NAMES
-from node.protocol.server import Server
-from node.wire.frames import format_address
+from onethrone.node.agent.traffic import Traffic
+from onethrone.node.protocol.messages import FOLLOWING, LEADING, STATE_NAMES
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire.frames import format_address
 
 VERSION = "3.8.0-onethrone, built on 2022-02-25 08:49 UTC"
 """The ZooKeeper release whose behaviour this is, with its date, in the form that parsers of these words expect."""

@@ -34,12 +34,12 @@ import zlib
 from dataclasses import asdict
 from typing import Any, Callable, Dict, Iterable, Iterator, List, NamedTuple, Optional, Tuple, Union
 
-from node.agent.clock import host_monotonic_ns
-from node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
-from node.config import Config, Member
-from node.protocol import events, messages
-from node.protocol.events import Durable, Effect, Event, Send, StoreSnapshot
-from node.protocol.messages import SnapshotStream
+from onethrone.node.agent.clock import host_monotonic_ns
+from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
+from onethrone.node.config import Config, Member
+from onethrone.node.protocol import events, messages
+from onethrone.node.protocol.events import Durable, Effect, Event, Send, StoreSnapshot
+from onethrone.node.protocol.messages import SnapshotStream
 
 _PIECE = 1 << 16
 _CRC_END = len('{"crc":"01234567",')
@@ -239,8 +239,8 @@ def repeat(
     `entry.effects`.  `JournalError` where a start found on its disk what does not follow from the entries before it:
     the journal was lost with its host, or another hand changed the disk.
     """
-    from node import bugs  # they import the core, and only a replay needs them
-    from node.protocol.server import Server
+    from onethrone.node import bugs  # they import the core, and only a replay needs them
+    from onethrone.node.protocol.server import Server
 
     disk: Optional[Disk] = None
     pending: List[Effect] = []  # storage effects, in order, of which a crash may have cut off the last

@@ -40,11 +40,11 @@ import time
 from collections import deque
 from typing import Callable, Deque, Dict, List, Optional, Tuple, Union, cast
 
-from node.agent import addresses
-from node.agent.turns import Turns
-from node.config import Config
-from node.protocol.events import Accepted, Connected, Dial, Event, HangUp, Lost, Received, Send
-from node.protocol.messages import (
+from onethrone.node.agent import addresses
+from onethrone.node.agent.turns import Turns
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import Accepted, Connected, Dial, Event, HangUp, Lost, Received, Send
+from onethrone.node.protocol.messages import (
     ACKEPOCH,
     ELECTION,
     FOLLOWERINFO,
@@ -56,8 +56,8 @@ from node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from node.wire import packets
-from node.wire.frames import ElectionDecoder, QuorumDecoder, WireError, encode
+from onethrone.node.wire import packets
+from onethrone.node.wire.frames import ElectionDecoder, QuorumDecoder, WireError, encode
 
 MAX_ACCEPTED = 256
 SLOW_FROM = 4 * 1024 * 1024

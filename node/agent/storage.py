@@ -51,11 +51,11 @@ import time
 import zlib
 from typing import Callable, Dict, List, NamedTuple, Optional, Tuple, Union
 
-from node.properties import INT, number, quoted
-from node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
-from node.protocol.messages import Txn
-from node.wire.jute import WireError
-from node.wire.packets import decode_txn, encode_txn
+from onethrone.node.properties import INT, number, quoted
+from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.packets import decode_txn, encode_txn
 
 ACCEPTED, CURRENT, LOG = "acceptedEpoch", "currentEpoch", "txnlog"
 StorageEffect = Union[StoreEpoch, AppendTxns, TruncateLog, StoreSnapshot]

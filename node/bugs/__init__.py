@@ -14,7 +14,7 @@ import importlib
 import pkgutil
 from typing import List, NamedTuple, Tuple, Type
 
-from node.protocol.server import Server
+from onethrone.node.protocol.server import Server
 
 
 class Planted(NamedTuple):
@@ -36,7 +36,7 @@ def about(name: str) -> Planted:
     """The bug `name`.  Raises KeyError for a name that is not in the catalogue."""
     if name not in names():
         raise KeyError("no bug is called %r; there are %s" % (name, ", ".join(names())))
-    module = importlib.import_module("node.bugs." + name.replace("-", "_"))
+    module = importlib.import_module("onethrone.node.bugs." + name.replace("-", "_"))
     what = (module.__doc__ or "").strip().split("\n\n", 1)[0].replace("\n", " ")
     return Planted(name, module.Bug, what, module.ORIGIN, module.PROMISE, getattr(module, "RARE", False))
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Tuple
 
-from node.protocol.events import Durable
-from node.protocol.server import Server
+from onethrone.node.protocol.events import Durable
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("NodeDB-Lab/nodedb#161", "ktoso/akka-raft#62")
 PROMISE = "epochs"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Tuple
 
-from node.config import Config
-from node.protocol.events import AppendTxns, Durable
-from node.protocol.following import Learning
-from node.protocol.messages import Txn
-from node.protocol.server import Server
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import AppendTxns, Durable
+from onethrone.node.protocol.following import Learning
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-4785", "NodeDB-Lab/nodedb#161")
 PROMISE = "durability"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-335", "Junqueira, Reed, Serafini: Zab (DSN 2011), section IV")
 PROMISE = "leader-history"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.protocol.following import Learning
-from node.protocol.server import Server
+from onethrone.node.protocol.following import Learning
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-3398",)
 PROMISE = "convergence"

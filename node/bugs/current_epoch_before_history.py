@@ -6,7 +6,7 @@ committed.
 
 from __future__ import annotations
 
-from node.protocol.server import Server
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-4643", "ZOOKEEPER-4646", "ZOOKEEPER-4785")
 PROMISE = "durability"

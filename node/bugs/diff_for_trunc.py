@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Tuple
 
-from node.protocol.leadership import Leading
-from node.protocol.messages import DIFF, TRUNC
-from node.protocol.server import Server
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.messages import DIFF, TRUNC
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1154", "ZOOKEEPER-1156")
 PROMISE = "durability"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.agent.storage import UNSYNCED_DIRECTORY
-from node.protocol.server import Server
+from onethrone.node.agent.storage import UNSYNCED_DIRECTORY
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("etcd-io/etcd#6368", "ClickHouse/ClickHouse#111339")
 PROMISE = "stored"

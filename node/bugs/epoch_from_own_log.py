@@ -5,9 +5,9 @@ ZooKeeper before 3.4.  A leader that wrote nothing in its epoch leaves no trace 
 
 from __future__ import annotations
 
-from node.protocol.core import epoch_of
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.protocol.core import epoch_of
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-335", "ZOOKEEPER-1081", "ZOOKEEPER-1082")
 PROMISE = "unique-leader"

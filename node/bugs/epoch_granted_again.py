@@ -5,7 +5,7 @@ Raft's vote that is cleared when a candidate or a leader gives up within its ter
 
 from __future__ import annotations
 
-from node.protocol.server import Server
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("nats-io/nats-server#7698", "etcd-io/etcd#2461", "microsoft/CCF#8094")
 PROMISE = "votes"

@@ -6,8 +6,8 @@ epoch has two.  (ZooKeeper's mistake was with the followers' epochs; of them, wh
 
 from __future__ import annotations
 
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1343",)
 PROMISE = "unique-leader"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.agent.storage import UNSYNCED_EPOCHS
-from node.protocol.server import Server
+from onethrone.node.agent.storage import UNSYNCED_EPOCHS
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("deven96/ahnlich#387", "robustmq/robustmq#2039")
 PROMISE = "stored"

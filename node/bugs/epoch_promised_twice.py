@@ -5,7 +5,7 @@ Two servers were elected, and each asks for the same epoch.  Whoever has both pr
 
 from __future__ import annotations
 
-from node.protocol.server import Server
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("camunda/camunda#5356", "eliben/raft#27")
 PROMISE = "votes"

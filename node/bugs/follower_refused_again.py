@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Set
 
-from node.config import Config
-from node.protocol.events import Durable
-from node.protocol.leadership import Leading, LearnerHandler
-from node.protocol.server import Server
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import Durable
+from onethrone.node.protocol.leadership import Leading, LearnerHandler
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("vesoft-inc/nebula#2419",)
 PROMISE = "convergence"

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Optional
 
-from node.protocol.connections import Peer
-from node.protocol.core import MS
-from node.protocol.messages import Notification
-from node.protocol.server import Server
+from onethrone.node.protocol.connections import Peer
+from onethrone.node.protocol.core import MS
+from onethrone.node.protocol.messages import Notification
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-481",)
 PROMISE = "convergence"

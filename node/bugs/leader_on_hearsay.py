@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Dict
 
-from node.protocol.server import Server
-from node.protocol.votes import Ballot
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Ballot
 
 ORIGIN = ("ZOOKEEPER-131",)
 PROMISE = "convergence"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import List
 
-from node.config import Config
-from node.protocol.events import AppendTxns, Durable, Effect, TruncateLog
-from node.protocol.server import Server
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import AppendTxns, Durable, Effect, TruncateLog
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1489",)
 PROMISE = "durability"

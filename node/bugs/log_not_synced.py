@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.agent.storage import UNSYNCED_LOG
-from node.protocol.server import Server
+from onethrone.node.agent.storage import UNSYNCED_LOG
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("nats-io/nats-server#7564", "nats-io/nats-server#7567")
 PROMISE = "durability"

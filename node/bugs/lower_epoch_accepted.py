@@ -5,8 +5,8 @@ Our leader steps down for such a follower, and so would hide the bug.  Here it g
 
 from __future__ import annotations
 
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("vesoft-inc/nebula#685", "ZOOKEEPER-335")
 PROMISE = "epochs"

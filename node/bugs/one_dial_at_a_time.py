@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import Optional
 
-from node.protocol.connections import Peer
-from node.protocol.messages import Address
-from node.protocol.server import Server
+from onethrone.node.protocol.connections import Peer
+from onethrone.node.protocol.messages import Address
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-822", "ZOOKEEPER-3756")
 PROMISE = "convergence"

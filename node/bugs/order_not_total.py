@@ -7,8 +7,8 @@ cannot follow.  Or they swap their votes faster and faster, until the simulator 
 
 from __future__ import annotations
 
-from node.protocol.server import Server
-from node.protocol.votes import Vote
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Vote
 
 ORIGIN = ("ZOOKEEPER-1419",)
 PROMISE = "convergence"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from node.protocol.leadership import LearnerHandler
-from node.protocol.messages import Txn
-from node.protocol.server import Server
+from onethrone.node.protocol.leadership import LearnerHandler
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1319", "ZOOKEEPER-962")
 PROMISE = "durability"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from node.protocol.core import DISCOVERY
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.protocol.core import DISCOVERY
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1192",)
 PROMISE = "evidence"

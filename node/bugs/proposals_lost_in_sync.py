@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from node.protocol.following import Learning
-from node.protocol.messages import PROPOSAL, QuorumPacket
-from node.protocol.server import Server
+from onethrone.node.protocol.following import Learning
+from onethrone.node.protocol.messages import PROPOSAL, QuorumPacket
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-962",)
 PROMISE = "durability"

@@ -5,9 +5,9 @@ If it crashes in between, it may propose the same epoch again, to others.
 
 from __future__ import annotations
 
-from node.protocol.leadership import Leading
-from node.protocol.messages import LEADING
-from node.protocol.server import Server
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.messages import LEADING
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1291",)
 PROMISE = "epochs"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.config import Config
-from node.protocol.events import Durable
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import Durable
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("sofastack/sofa-jraft#34", "hashicorp/raft#108", "tikv/tikv#964")
 PROMISE = "stepping-down"

@@ -5,8 +5,8 @@ A partition closes no connection.
 
 from __future__ import annotations
 
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-3240", "camunda/camunda#4656")
 PROMISE = "stepping-down"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Dict, Tuple
 
-from node.config import Config
-from node.protocol.events import Durable
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import Durable
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("eliben/raft#27", "xnnyygn/xraft#33")
 PROMISE = "unique-leader"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.protocol.messages import DIFF, TRUNC
-from node.protocol.server import Server
+from onethrone.node.protocol.messages import DIFF, TRUNC
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-3701",)
 PROMISE = "durability"

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Collection, Dict, List
 
-from node.config import Config
-from node.protocol.events import Durable
-from node.protocol.server import Server
-from node.protocol.votes import Ballot
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import Durable
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Ballot
 
 ORIGIN = ("ktoso/akka-raft#45", "microsoft/coyote-samples#8", "butaneprotocol/oracles#18")
 PROMISE = "evidence"

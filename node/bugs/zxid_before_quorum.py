@@ -5,8 +5,8 @@ If nobody follows it, its vote beats those of servers that hold committed transa
 
 from __future__ import annotations
 
-from node.protocol.leadership import Leading
-from node.protocol.server import Server
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-790",)
 PROMISE = "durability"

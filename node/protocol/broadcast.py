@@ -17,11 +17,11 @@ from __future__ import annotations
 
 from typing import Optional, Tuple
 
-from node.protocol.events import ClientRequest, Send
-from node.protocol.leadership import Leading, LearnerHandler, Outstanding, ProspectiveLeader
-from node.protocol.messages import COMMIT, INFORM, PROPOSAL, SYNC, QuorumPacket, Txn
-from node.wire import packets
-from node.wire.jute import WireError
+from onethrone.node.protocol.events import ClientRequest, Send
+from onethrone.node.protocol.leadership import Leading, LearnerHandler, Outstanding, ProspectiveLeader
+from onethrone.node.protocol.messages import COMMIT, INFORM, PROPOSAL, SYNC, QuorumPacket, Txn
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
 
 LAST_COUNTER = 0xFFFFFFFF
 MAX_OUTSTANDING = 10_000

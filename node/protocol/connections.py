@@ -25,10 +25,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Dict, Optional
 
-from node.config import Config
-from node.protocol.core import MS, Core
-from node.protocol.events import Dial, Durable, HangUp, Send
-from node.protocol.messages import ELECTION, LOOKING, Address, InitialMessage, Notification, QuorumPacket
+from onethrone.node.config import Config
+from onethrone.node.protocol.core import MS, Core
+from onethrone.node.protocol.events import Dial, Durable, HangUp, Send
+from onethrone.node.protocol.messages import ELECTION, LOOKING, Address, InitialMessage, Notification, QuorumPacket
 
 V1 = -65536
 GENERIC_OBSERVER = (1 << 63) - 1

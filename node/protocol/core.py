@@ -16,12 +16,12 @@ from __future__ import annotations
 
 from typing import Any, ClassVar, Collection, Dict, List, Optional, Tuple
 
-from node.config import Config
-from node.protocol.database import Database
-from node.protocol.events import Durable, Effect, Log, Reached, Report, SetTimer, StoreEpoch
-from node.protocol.messages import LOOKING, STATE_NAMES
-from node.protocol.quorums import Verifier, verifier
-from node.protocol.votes import Vote
+from onethrone.node.config import Config
+from onethrone.node.protocol.database import Database
+from onethrone.node.protocol.events import Durable, Effect, Log, Reached, Report, SetTimer, StoreEpoch
+from onethrone.node.protocol.messages import LOOKING, STATE_NAMES
+from onethrone.node.protocol.quorums import Verifier, verifier
+from onethrone.node.protocol.votes import Vote
 
 MS = 1_000_000
 """Nanoseconds in a millisecond."""

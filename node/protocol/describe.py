@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Optional
 
-from node.protocol.core import INT64_MIN, epoch_of
-from node.protocol.events import (
+from onethrone.node.protocol.core import INT64_MIN, epoch_of
+from onethrone.node.protocol.events import (
     Accepted,
     AppendTxns,
     ClientRequest,
@@ -35,7 +35,7 @@ from node.protocol.events import (
     TimerDue,
     TruncateLog,
 )
-from node.protocol.messages import (
+from onethrone.node.protocol.messages import (
     ACKEPOCH,
     FOLLOWERINFO,
     LEADERINFO,
@@ -52,10 +52,10 @@ from node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from node.protocol.server import Server
-from node.protocol.votes import Ballot, Vote
-from node.wire import packets
-from node.wire.jute import WireError
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Ballot, Vote
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
 
 Who = Callable[[int], str]
 """The name of the server at the other end of a connection, or the connection itself."""

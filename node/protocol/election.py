@@ -24,12 +24,12 @@ from __future__ import annotations
 
 from typing import Any, Dict, List, Optional
 
-from node.config import Config
-from node.protocol.connections import Connections
-from node.protocol.core import DISCOVERY, ELECTION_PHASE, INT64_MIN, MAX_EPOCH, MS, epoch_of
-from node.protocol.events import Durable
-from node.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Notification
-from node.protocol.votes import Ballot, Vote, ballot_of, beats, same_vote, votes_evidence
+from onethrone.node.config import Config
+from onethrone.node.protocol.connections import Connections
+from onethrone.node.protocol.core import DISCOVERY, ELECTION_PHASE, INT64_MIN, MAX_EPOCH, MS, epoch_of
+from onethrone.node.protocol.events import Durable
+from onethrone.node.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Notification
+from onethrone.node.protocol.votes import Ballot, Vote, ballot_of, beats, same_vote, votes_evidence
 
 FINALIZE_WAIT_MS = 200
 NON_VOTER_INTERVAL_MS = 400

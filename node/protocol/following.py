@@ -33,16 +33,16 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Dict, List, Optional
 
-from node.config import Config
-from node.protocol.core import BROADCAST, MAX_EPOCH, MS, SYNCHRONIZATION, epoch_of, is_epoch_start, zxid_of
-from node.protocol.events import (
+from onethrone.node.config import Config
+from onethrone.node.protocol.core import BROADCAST, MAX_EPOCH, MS, SYNCHRONIZATION, epoch_of, is_epoch_start, zxid_of
+from onethrone.node.protocol.events import (
     ClientRequest,
     Dial,
     Durable,
     HangUp,
     Send,
 )
-from node.protocol.messages import (
+from onethrone.node.protocol.messages import (
     ACK,
     ACKEPOCH,
     COMMIT,
@@ -66,9 +66,9 @@ from node.protocol.messages import (
     SnapshotStream,
     Txn,
 )
-from node.protocol.transactions import Transactions, Waiting
-from node.wire import packets
-from node.wire.jute import WireError
+from onethrone.node.protocol.transactions import Transactions, Waiting
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
 
 RETRY_FIRST_MS, RETRY_LONGEST_MS = 5, 100
 CONNECT_BUDGET_MS = 1000

@@ -25,13 +25,21 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Dict, List, Optional, Set, Tuple
 
-from node.config import Config
-from node.protocol.core import BROADCAST, DISCOVERY, MAX_EPOCH, MS, SYNCHRONIZATION, epoch_of, zxid_of
-from node.protocol.events import Durable, HangUp, Send
-from node.protocol.messages import ACKEPOCH, FOLLOWERINFO, LEADERINFO, LEADING, PACKET_NAMES, QuorumPacket, Txn
-from node.protocol.transactions import Transactions
-from node.wire import packets
-from node.wire.jute import WireError
+from onethrone.node.config import Config
+from onethrone.node.protocol.core import BROADCAST, DISCOVERY, MAX_EPOCH, MS, SYNCHRONIZATION, epoch_of, zxid_of
+from onethrone.node.protocol.events import Durable, HangUp, Send
+from onethrone.node.protocol.messages import (
+    ACKEPOCH,
+    FOLLOWERINFO,
+    LEADERINFO,
+    LEADING,
+    PACKET_NAMES,
+    QuorumPacket,
+    Txn,
+)
+from onethrone.node.protocol.transactions import Transactions
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
 
 DISLOYAL_MS = 500
 """A voter that is still LOOKING after this time (or a tick, if that is longer) does not follow us any more."""

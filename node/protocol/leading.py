@@ -18,11 +18,18 @@ from __future__ import annotations
 
 from typing import Set, Tuple
 
-from node.protocol.broadcast import LAST_COUNTER, Broadcast
-from node.protocol.core import BROADCAST, MS, SYNCHRONIZATION, epoch_of, is_epoch_start, zxid_of
-from node.protocol.events import Send
-from node.protocol.leadership import ACKEPOCH_DUE, NEWLEADER_ACK_DUE, QUORUM_DUE, SYNCED, Leading, LearnerHandler
-from node.protocol.messages import (
+from onethrone.node.protocol.broadcast import LAST_COUNTER, Broadcast
+from onethrone.node.protocol.core import BROADCAST, MS, SYNCHRONIZATION, epoch_of, is_epoch_start, zxid_of
+from onethrone.node.protocol.events import Send
+from onethrone.node.protocol.leadership import (
+    ACKEPOCH_DUE,
+    NEWLEADER_ACK_DUE,
+    QUORUM_DUE,
+    SYNCED,
+    Leading,
+    LearnerHandler,
+)
+from onethrone.node.protocol.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -38,8 +45,8 @@ from node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from node.wire import packets
-from node.wire.jute import WireError
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
 
 
 class Leader(Broadcast):

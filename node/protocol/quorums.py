@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Collection, Dict, FrozenSet, Union
 
-from node.config import Config
+from onethrone.node.config import Config
 
 
 class Majority:

@@ -11,12 +11,22 @@ from __future__ import annotations
 
 from typing import Dict, List, Optional, Tuple
 
-from node.protocol.core import BROADCAST, DISCOVERY, MS, zxid_of
-from node.protocol.events import Accepted, ClientRequest, Connected, Effect, Event, Lost, Received, StepDown, TimerDue
-from node.protocol.following import Learner
-from node.protocol.leadership import SYNCED
-from node.protocol.leading import Leader
-from node.protocol.messages import (
+from onethrone.node.protocol.core import BROADCAST, DISCOVERY, MS, zxid_of
+from onethrone.node.protocol.events import (
+    Accepted,
+    ClientRequest,
+    Connected,
+    Effect,
+    Event,
+    Lost,
+    Received,
+    StepDown,
+    TimerDue,
+)
+from onethrone.node.protocol.following import Learner
+from onethrone.node.protocol.leadership import SYNCED
+from onethrone.node.protocol.leading import Leader
+from onethrone.node.protocol.messages import (
     FOLLOWERINFO,
     LEADING,
     LOOKING,
@@ -28,8 +38,8 @@ from node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from node.protocol.votes import Vote
-from node.wire import packets
+from onethrone.node.protocol.votes import Vote
+from onethrone.node.wire import packets
 
 HOLD_MS = 1000
 """Maximum time to hold a learner that came while we are LOOKING: as long as it would retry."""

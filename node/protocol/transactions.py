@@ -20,11 +20,11 @@ from __future__ import annotations
 
 from typing import Dict, List, Tuple
 
-from node.protocol.election import Election
-from node.protocol.events import AppendTxns, ClientRequest, Reply, StoreSnapshot, TruncateLog
-from node.protocol.messages import Txn
-from node.wire import packets
-from node.wire.jute import WireError
+from onethrone.node.protocol.election import Election
+from onethrone.node.protocol.events import AppendTxns, ClientRequest, Reply, StoreSnapshot, TruncateLog
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
 
 Waiting = Tuple[int, int, int]
 """A client's request that is not answered yet: session, cxid and type."""

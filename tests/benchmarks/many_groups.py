@@ -16,10 +16,10 @@ from typing import Any
 
 import msgspec
 
-from checker.history import Op, encode
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
+from onethrone.checker.history import Op, encode
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.benchmarks.night import STRETCH_S, Later
 
 GROUPS = 40

@@ -22,11 +22,11 @@ from typing import Any
 
 import msgspec
 
-from checker.history import Op, encode
-from harness.simulator.clock import SECOND
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.checker.history import Op, encode
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 
 STRETCH_S = 600
 REQUESTS_PER_S = 10.0

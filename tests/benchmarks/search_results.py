@@ -13,9 +13,9 @@ from pathlib import Path
 from statistics import NormalDist, geometric_mean, median
 from typing import NamedTuple
 
-from harness.simulator import trials
-from harness.simulator.trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, median_in_words, times_s
-from node import bugs
+from onethrone.harness.simulator import trials
+from onethrone.harness.simulator.trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, median_in_words, times_s
+from onethrone.node import bugs
 from tests.benchmarks.search_trials import ABLATED, ABLATION_TRIALS, ABLATIONS, EASY_TRIALS, HARD_TRIALS
 
 ROOT = Path(__file__).parents[2]

@@ -16,10 +16,10 @@ from functools import partial
 
 import msgspec
 
-from harness.runs import signals
-from harness.simulator import compiled, trials
-from harness.simulator.trials import CENSORED_S, FILE, GUIDED, RANDOM, SearchTrial
-from harness.simulator.worker import make_processes
+from onethrone.harness.common import signals
+from onethrone.harness.simulator import compiled, trials
+from onethrone.harness.simulator.trials import CENSORED_S, FILE, GUIDED, RANDOM, SearchTrial
+from onethrone.harness.simulator.worker import make_processes
 
 ABLATIONS = {"never going back": {"returns": 0.0}, "no new seeds": {"reseeds": 0.0}, "no rarity": {"rarity": 0.0}}
 ABLATED = ("current-epoch-before-history", "lower-epoch-accepted", "newleader-acked-before-logging")
@@ -30,7 +30,7 @@ FIRST_SEED, SEEDS_A_TRIAL = 1_000_000, 100_000
 
 def planned() -> Iterator[tuple[str, str, int]]:
     """Bug, arm and number of every trial."""
-    from node import bugs  # here, so that a worker has chosen the compiled modules by then
+    from onethrone.node import bugs  # here, so that a worker has chosen the compiled modules by then
 
     for turn in range(HARD_TRIALS):
         yield from ((bug, arm, turn) for bug in bugs.names() if bugs.about(bug).rare for arm in (RANDOM, GUIDED))
@@ -45,10 +45,10 @@ def planned() -> Iterator[tuple[str, str, int]]:
 def carry_out(bug: str, arm: str, number: int) -> SearchTrial:
     import networkx  # noqa: F401 - the first partition would import it, on the time of some trial
 
-    from harness.simulator import marks
-    from harness.simulator.catalogue import find
-    from harness.simulator.guided import search
-    from harness.simulator.sweep import SweepSpec
+    from onethrone.harness.simulator import marks
+    from onethrone.harness.simulator.catalogue import find
+    from onethrone.harness.simulator.guided import search
+    from onethrone.harness.simulator.sweep import SweepSpec
 
     assert compiled.in_use(), "run `make compiled` first"
     marks.known()  # it reads the sources, once

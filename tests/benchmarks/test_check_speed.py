@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.simulator import compiled
+from onethrone.harness.simulator import compiled
 from tests.benchmarks import many_groups, night
 
 OPS = 10_000_000
@@ -81,7 +81,7 @@ RATIO_OF_GROUPS_MAX = 400_000 / STATES_PER_S
 
 COMMAND = """
 import re, sys, time
-from harness.cli import main
+from onethrone.harness.cli import main
 try:
     main()
 finally:

@@ -12,8 +12,8 @@ import time
 
 import pytest
 
-from nemesis.faults import Fault, resolve
-from nemesis.targets import View
+from onethrone.nemesis.faults import Fault, resolve
+from onethrone.nemesis.targets import View
 from tests.lab.injected import DEADLINE_S, ensemble
 
 ROUNDS = 60

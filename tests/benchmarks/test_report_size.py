@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 from playwright.sync_api import sync_playwright
 
-from harness.replay.messages import Exchange
-from harness.report.build import build
-from harness.report.exchanged import MESSAGES_MAX, columns
-from harness.report.page import render
+from onethrone.harness.replay.messages import Exchange
+from onethrone.harness.report.build import build
+from onethrone.harness.report.exchanged import MESSAGES_MAX, columns
+from onethrone.harness.report.page import render
 from tests.browser.conftest import ARGS
 from tests.browser.stories import S, an_hour
 

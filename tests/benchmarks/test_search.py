@@ -7,8 +7,8 @@ from statistics import median
 
 import pytest
 
-from harness.simulator import trials
-from harness.simulator.trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, times_s
+from onethrone.harness.simulator import trials
+from onethrone.harness.simulator.trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, times_s
 from tests.benchmarks import search_results as results
 from tests.benchmarks.search_trials import planned
 

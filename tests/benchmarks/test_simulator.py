@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 import pytest
 
-from harness.simulator import compiled
-from harness.simulator.clock import SECOND
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import simulate
-from harness.simulator.worker import make_processes
+from onethrone.harness.simulator import compiled
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.worker import make_processes
 from tests.harness.simulated import Ensemble
 
 SIMULATED_S_A_S = 2500

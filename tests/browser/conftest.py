@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Dialog, Page, expect, sync_playwright
 
-from harness.report import write_report
+from onethrone.harness.report import write_report
 from tests.browser.stories import Story
 
 ARGS = [

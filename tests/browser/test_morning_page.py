@@ -10,14 +10,14 @@ import msgspec
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from harness.campaign import outcome as outcomes
-from harness.campaign import report
-from harness.campaign.coverage import Coverage, CoverageStretch, Lengths
-from harness.campaign.journal import CampaignJournal, Job
-from harness.campaign.outcome import CountedOutcome, Failure, Trouble
-from harness.campaign.plan import PLAN, SIMULATOR, CampaignPlan
-from harness.campaign.signature import Signature
-from harness.campaign.tally import Counted
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign import report
+from onethrone.harness.campaign.coverage import Coverage, CoverageStretch, Lengths
+from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.outcome import CountedOutcome, Failure, Trouble
+from onethrone.harness.campaign.plan import PLAN, SIMULATOR, CampaignPlan
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.tally import Counted
 
 HOSTILE = "<script>document.title='owned'</script><img src=x onerror=alert(1)>\u202e"
 REAL = Signature("unique-leader", "two-leaders", "onethrone")

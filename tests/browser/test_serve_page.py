@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Dialog, Page, expect
 
-from checker.verdict import check
-from harness.report import write_report
-from harness.serve.server import ResultsServer, serving
+from onethrone.checker.verdict import check
+from onethrone.harness.report import write_report
+from onethrone.harness.serve.server import ResultsServer, serving
 from tests.browser.conftest import globals_of
 
 HISTORIES = Path(__file__).parents[1] / "histories"

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from harness.simulator.worker import make_processes
+from onethrone.harness.simulator.worker import make_processes
 from tests.checker.comparison import Kind, compare_seeds, shrink, table
 from tests.checker.random_histories import random_history
 

@@ -7,9 +7,9 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
-from checker.history import HistoryError
-from checker.promises.base import Result
-from checker.verdict import Verdict, check
+from onethrone.checker.history import HistoryError
+from onethrone.checker.promises.base import Result
+from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.referee import JUDGED, PROMISES, Trial
 from tests.checker.referee_case import INVALID, NOT_TESTED, UNKNOWN, VALID

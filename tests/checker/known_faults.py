@@ -106,9 +106,9 @@ MALFORMED = {
 
 _OLD_CHECK = """
 import sys
-from checker.best_history import BestHistory  # only the old checkers have it
-from checker.history import HistoryError
-from checker.verdict import check
+from onethrone.checker.best_history import BestHistory  # only the old checkers have it
+from onethrone.checker.history import HistoryError
+from onethrone.checker.verdict import check
 try:
     found = {result.name: result.valid for result in check(sys.argv[1]).results}
 except Exception as error:

@@ -14,8 +14,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from checker.history import Op, encode
-from checker.verdict import Verdict, check
+from onethrone.checker.history import Op, encode
+from onethrone.checker.verdict import Verdict, check
 from tests.checker.comparison import compare_file
 
 SETTINGS = {"tick_ms": 100, "init_limit": 5, "sync_limit": 2, "max_notification_interval_ms": 500}

@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from checker import excuses
-from checker.names import CODES
-from checker.verdict import Verdict, check
+from onethrone.checker import excuses
+from onethrone.checker.names import CODES
+from onethrone.checker.verdict import Verdict, check
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
 
 BEGIN_S = 3.0

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from checker.history import History, Op
-from checker.routing import Routing
-from checker.verdict import Verdict, conclude
-from harness.simulator.run import simulate
+from onethrone.checker.history import History, Op
+from onethrone.checker.routing import Routing
+from onethrone.checker.verdict import Verdict, conclude
+from onethrone.harness.simulator.run import simulate
 from tests.checker.comparison import in_words
 from tests.checker.story import Story, cut
 

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from checker.counted import counted
+from onethrone.checker.plural import plural
 
 ROOT = Path(__file__).resolve().parents[2]
 PRINTED = ("run", "fault", "seed", "reason", "batch", "op", "event", "kind", "violation", "transition", "world")
 
 
 def test_one_is_singular_and_everything_else_plural() -> None:
-    assert [counted(n, "run") for n in (0, 1, 2)] == ["0 runs", "1 run", "2 runs"]
-    assert counted(1, "lost batch", "lost batches") == "1 lost batch"
-    assert counted(2, "lost batch", "lost batches") == "2 lost batches"
+    assert [plural(n, "run") for n in (0, 1, 2)] == ["0 runs", "1 run", "2 runs"]
+    assert plural(1, "lost batch", "lost batches") == "1 lost batch"
+    assert plural(2, "lost batch", "lost batches") == "2 lost batches"
 
 
 @pytest.mark.parametrize("folder", ["checker", "harness/cli", "harness/shrink", "harness/replay", "harness/watch"])

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from checker import groups, vacuity
-from checker.history import HistoryError, Op, Ordered, read
-from checker.promises.base import Reason, Result, unreported
-from checker.promises.durability import FAILED, Values
-from checker.spells import Spells
-from checker.verdict import check
+from onethrone.checker import groups, vacuity
+from onethrone.checker.history import HistoryError, Op, Ordered, read
+from onethrone.checker.promises.base import Reason, Result, unreported
+from onethrone.checker.promises.durability import FAILED, Values
+from onethrone.checker.spells import Spells
+from onethrone.checker.verdict import check
 from tests.checker.story import Story, good
 from tests.checker.test_clock_errors import SECOND, assert_spans, report, split
 from tests.checker.test_proof import violations

@@ -11,12 +11,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-import checker
-from checker import conversion, vocabulary
-from checker.effects import ON_HOSTS, ON_LINKS
-from checker.history import Op
-from checker.names import ORDER, RENAMED
-from checker.verdict import check
+from onethrone import checker
+from onethrone.checker import conversion, vocabulary
+from onethrone.checker.effects import ON_HOSTS, ON_LINKS
+from onethrone.checker.history import Op
+from onethrone.checker.names import ORDER, RENAMED
+from onethrone.checker.verdict import check
 
 PAGE = (Path(__file__).parent.parent.parent / "docs" / "history.md").read_text()
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from checker.history import HistoryError
+from onethrone.checker.history import HistoryError
 from tests.checker.story import Story, good
 
 

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import checker.effects
-from checker.availability import Availability
-from checker.effects import ON_HOSTS, ON_LINKS, Atom, EffectProblem, Effects
-from checker.vocabulary import EnsembleSettings, RunOp, ServerEntry
+import onethrone.checker.effects
+from onethrone.checker.availability import Availability
+from onethrone.checker.effects import ON_HOSTS, ON_LINKS, Atom, EffectProblem, Effects
+from onethrone.checker.vocabulary import EnsembleSettings, RunOp, ServerEntry
 
 HOSTS = ["n1", "n2", "n3"]
 
@@ -90,4 +90,4 @@ def test_effects_that_cannot_be_meant_are_refused(effect: dict[str, Any], words:
 
 
 def test_the_example_of_the_module_is_true() -> None:
-    assert doctest.testmod(checker.effects).failed == 0
+    assert doctest.testmod(onethrone.checker.effects).failed == 0

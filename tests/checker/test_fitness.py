@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from checker.availability import Availability
-from checker.conversion import typed
-from checker.history import Op
-from checker.quorums import Quorum
-from checker.vocabulary import RunOp, ValueProblem
+from onethrone.checker.availability import Availability
+from onethrone.checker.conversion import typed
+from onethrone.checker.history import Op
+from onethrone.checker.quorums import Quorum
+from onethrone.checker.vocabulary import RunOp, ValueProblem
 from tests.checker.story import SETTINGS, cut
 
 ISOLATE_N1 = cut("n1", "n2 n3")

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from checker.history import HistoryError
-from checker.history.reader import WHY_MAX
+from onethrone.checker.history import HistoryError
+from onethrone.checker.history.reader import WHY_MAX
 from tests.checker.story import Story, cut, good
 
 
@@ -221,7 +221,12 @@ def test_values_far_apart_need_little_memory(tmp_path: Path) -> None:
     path = story.write(tmp_path / "history.jsonl")
     limit = 400 << 20
     done = subprocess.run(
-        [sys.executable, "-c", "import sys; from checker.verdict import check; check(sys.argv[1])", str(path)],
+        [
+            sys.executable,
+            "-c",
+            "import sys; from onethrone.checker.verdict import check; check(sys.argv[1])",
+            str(path),
+        ],
         preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (limit, limit)),
         capture_output=True,
         text=True,

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from checker.history import HistoryError
-from checker.verdict import check
-from harness.report.build import build
+from onethrone.checker.history import HistoryError
+from onethrone.checker.verdict import check
+from onethrone.harness.report.build import build
 from tests.checker.story import Story, good
 
 

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from checker import names
-from checker.history import History, HistoryError
-from checker.promises.base import seconds
-from checker.vacuity import SILENCE
-from checker.verdict import Verdict, check
+from onethrone.checker import names
+from onethrone.checker.history import History, HistoryError
+from onethrone.checker.promises.base import seconds
+from onethrone.checker.vacuity import SILENCE
+from onethrone.checker.verdict import Verdict, check
 
 FOLDER = Path(__file__).parent.parent / "histories"
 HISTORIES = sorted(FOLDER.glob("*.jsonl"))

@@ -15,9 +15,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from checker.history import History, HistoryError, Op, Ordered, Writer, decode, encode, ordered, read
-from checker.history.ordering import TOGETHER
-from checker.history.reader import open_file
+from onethrone.checker.history import History, HistoryError, Op, Ordered, Writer, decode, encode, ordered, read
+from onethrone.checker.history.ordering import TOGETHER
+from onethrone.checker.history.reader import open_file
 
 
 def host_op(index: int, time: int, host_time: int | None = None, error: int | None = None, process: str = "n1") -> Op:
@@ -87,7 +87,7 @@ def test_a_last_line_that_lacks_only_its_newline_is_whole(tmp_path: Path) -> Non
 def test_every_line_that_append_returned_survives_kill_9(tmp_path: Path) -> None:
     program = (
         "import os, signal, sys\n"
-        "from checker.history import Writer\n"
+        "from onethrone.checker.history import Writer\n"
         "writer = Writer(sys.argv[1])\n"
         "for i in range(1000):\n"
         "    print(writer.append('n1', 'info', 'state', {'i': i}, time=i).index, flush=True)\n"
@@ -269,7 +269,7 @@ def test_reading_needs_no_more_memory_for_a_longer_history(tmp_path: Path) -> No
         for start in range(0, 200_000, 1000):
             file.write(b"".join(encode(Op(i, i, 1, "ok", "create", i)) for i in range(start, start + 1000)))
     program = (
-        "import resource, sys; from checker.history import read\n"
+        "import resource, sys; from onethrone.checker.history import read\n"
         "before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss\n"
         "assert sum(1 for _ in read(sys.argv[1])) == 200_000\n"
         "print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before)\n"

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from checker.history import HistoryError, Op, encode
-from checker.verdict import Verdict, check
+from onethrone.checker.history import HistoryError, Op, encode
+from onethrone.checker.verdict import Verdict, check
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut, good
 
 ALONE = cut("n3", "n1 n2")
@@ -386,7 +386,7 @@ def test_servers_that_change_their_state_often_within_its_time_error_are_judged_
             )
             story.tell(host, "info", "state", state, at=2 + change * 0.05, time_error=10**9)
     path = story.write(tmp_path / "history.jsonl")
-    command = "import sys; from checker.verdict import check; check(sys.argv[1])"
+    command = "import sys; from onethrone.checker.verdict import check; check(sys.argv[1])"
     subprocess.run([sys.executable, "-c", command, str(path)], timeout=60, check=True)
 
 

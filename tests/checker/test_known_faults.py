@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import HistoryError
+from onethrone.checker.history import HistoryError
 from tests.checker.comparison import checked
 from tests.checker.known_faults import MALFORMED, MISJUDGED
 from tests.checker.referee import PROMISES, judge

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from checker import routing, silence
-from checker.history import HistoryError, Op, Ordered, Writer, encode, ordering, read, reader
-from checker.promises import stepping_down
-from checker.reported_errors import ReportedErrors
-from checker.verdict import check
+from onethrone.checker import routing, silence
+from onethrone.checker.history import HistoryError, Op, Ordered, Writer, encode, ordering, read, reader
+from onethrone.checker.promises import stepping_down
+from onethrone.checker.reported_errors import ReportedErrors
+from onethrone.checker.verdict import check
 from tests.checker.story import Story, cut, good
 from tests.checker.test_groups import HOSTS, told_of
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from checker import names
-from checker.effects import ON_HOSTS
-from checker.summary import summarize
-from checker.vacuity import Happened
-from checker.verdict import check
-from nemesis.faults import KINDS
+from onethrone.checker import names
+from onethrone.checker.effects import ON_HOSTS
+from onethrone.checker.summary import summarize
+from onethrone.checker.vacuity import Happened
+from onethrone.checker.verdict import check
+from onethrone.nemesis.faults import KINDS
 from tests.checker.story import Story, good
 
 ROOT = Path(__file__).parents[2]

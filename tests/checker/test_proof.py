@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from checker.promises.base import Violation
-from checker.promises.durability import LISTED_MAX
-from checker.routing import Routing
-from checker.servers import FOR_EVER
+from onethrone.checker.promises.base import Violation
+from onethrone.checker.promises.durability import LISTED_MAX
+from onethrone.checker.routing import Routing
+from onethrone.checker.servers import FOR_EVER
 from tests.checker.story import CONVERGENCE_S, Story, good
 
 
@@ -82,7 +82,7 @@ def test_of_the_time_of_states_that_were_not_kept_nothing_is_judged(
             story.state(host, at=1.0 + n)
     story.end(at=11.0)
     assert violations(story, "convergence", tmp_path) == []
-    monkeypatch.setattr("checker.spells.SPELLS_MAX", 3)
+    monkeypatch.setattr("onethrone.checker.spells.SPELLS_MAX", 3)
     assert violations(story, "convergence", tmp_path) == []
 
 

@@ -7,7 +7,7 @@ from itertools import combinations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from checker.quorums import Quorum
+from onethrone.checker.quorums import Quorum
 from tests.checker.referee_world import Ensemble
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-import checker.promises.convergence
+import onethrone.checker.promises.convergence
 import tests.checker.referee_time
 from tests.checker.comparison import checked, compare, compare_file, compare_seeds, shrink, table
 from tests.checker.random_histories import random_history
@@ -49,7 +49,7 @@ def test_stretches_that_are_judged_while_the_run_goes_on_are_judged_alike(
 
     Reports of a time before that are more, and both judges accuse less.
     """
-    monkeypatch.setattr(checker.promises.convergence, "SETTLED_NS", 2 * 10**9)
+    monkeypatch.setattr(onethrone.checker.promises.convergence, "SETTLED_NS", 2 * 10**9)
     monkeypatch.setattr(tests.checker.referee_time, "WINDOW_NS", 2 * 10**9)
     found = [(n, k) for n in range(400) for k in compare(random_history(n), tmp_path / "h.jsonl")[1]]
     assert found == []

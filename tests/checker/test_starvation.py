@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-import checker.excuses
-from checker.verdict import Verdict, check
-from checker.vocabulary import Recovered
+import onethrone.checker.excuses
+from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.vocabulary import Recovered
 from tests.checker.comparison import in_words
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut, good
 
@@ -47,7 +47,7 @@ def broken(verdict: Verdict) -> set[str]:
 
 
 def test_the_docs_of_the_module_are_right() -> None:
-    assert doctest.testmod(checker.excuses).failed == 0
+    assert doctest.testmod(onethrone.checker.excuses).failed == 0
 
 
 # ---- convergence -----------------------------------------------------------------------------------------------------

@@ -10,26 +10,26 @@ from typing import Any
 
 import pytest
 
-import checker.availability
-import checker.effects
-import checker.promises.convergence
-import checker.promises.durability
-import checker.promises.epochs
-import checker.promises.evidence
-import checker.promises.leader_history
-import checker.promises.stepping_down
-import checker.promises.stored
-import checker.promises.unique_leader
-import checker.promises.votes
-import checker.spells
-from checker import names
-from checker.groups import combine
-from checker.history import HistoryError, read
-from checker.promises.base import VIOLATIONS_MAX, Valid
-from checker.routing import Routing
-from checker.servers import FOR_EVER
-from checker.vacuity import knowledge_ends
-from checker.verdict import Verdict, check, conclude
+import onethrone.checker.availability
+import onethrone.checker.effects
+import onethrone.checker.promises.convergence
+import onethrone.checker.promises.durability
+import onethrone.checker.promises.epochs
+import onethrone.checker.promises.evidence
+import onethrone.checker.promises.leader_history
+import onethrone.checker.promises.stepping_down
+import onethrone.checker.promises.stored
+import onethrone.checker.promises.unique_leader
+import onethrone.checker.promises.votes
+import onethrone.checker.spells
+from onethrone.checker import names
+from onethrone.checker.groups import combine
+from onethrone.checker.history import HistoryError, read
+from onethrone.checker.promises.base import VIOLATIONS_MAX, Valid
+from onethrone.checker.routing import Routing
+from onethrone.checker.servers import FOR_EVER
+from onethrone.checker.vacuity import knowledge_ends
+from onethrone.checker.verdict import Verdict, check, conclude
 from tests.checker.story import Story, cut, good
 
 HISTORIES = Path(__file__).parent.parent / "histories"
@@ -227,32 +227,48 @@ def nothing(*_: Any, **__: Any) -> None:
 
 
 RULES: dict[str, tuple[Any, str, Any]] = {
-    "bad-two-leaders-in-one-epoch": (checker.promises.unique_leader.UniqueLeader, "_establish", nothing),
-    "bad-established-twice-in-one-epoch": (checker.promises.unique_leader.UniqueLeader, "_establish", nothing),
-    "bad-majority-without-a-leader": (checker.promises.convergence.Convergence, "_judge", nothing),
-    "bad-majority-without-a-leader-while-a-fault-waits": (checker.promises.convergence.Convergence, "_judge", nothing),
+    "bad-two-leaders-in-one-epoch": (onethrone.checker.promises.unique_leader.UniqueLeader, "_establish", nothing),
+    "bad-established-twice-in-one-epoch": (
+        onethrone.checker.promises.unique_leader.UniqueLeader,
+        "_establish",
+        nothing,
+    ),
+    "bad-majority-without-a-leader": (onethrone.checker.promises.convergence.Convergence, "_judge", nothing),
+    "bad-majority-without-a-leader-while-a-fault-waits": (
+        onethrone.checker.promises.convergence.Convergence,
+        "_judge",
+        nothing,
+    ),
     "bad-one-server-never-joins": (
-        checker.spells.Spells,
+        onethrone.checker.spells.Spells,
         "may_have_converged",
         lambda _, members, since, until: [(since, 0, FOR_EVER, None)],
     ),
-    "bad-throne-empties-without-a-fault": (checker.promises.convergence.Convergence, "_judge", nothing),
-    "bad-leader-without-quorum-stays": (checker.availability.Availability, "may_have_quorum", lambda *_: True),
-    "bad-deaf-leader-stays": (checker.effects.Effects, "apart", lambda *_, **__: ([0] * 3, [0] * 3)),
-    "bad-leader-of-paused-followers-stays": (checker.effects.Effects, "paused", lambda *_: 0),
-    "bad-accepted-epoch-forgotten-in-a-crash": (checker.promises.epochs.Epochs, "_fell", nothing),
-    "bad-current-epoch-forgotten-in-a-crash": (checker.promises.epochs.Epochs, "_fell", nothing),
-    "bad-epoch-on-the-disk-forgotten-in-a-restart": (checker.promises.epochs.Epochs, "_load", nothing),
-    "bad-vote-vanished-within-its-epoch": (checker.promises.votes, "keeps", lambda *_: True),
-    "bad-epoch-not-on-the-disk-after-a-kill": (checker.promises.stored.StoredAsReported, "_lost", nothing),
-    "bad-acknowledged-value-lost": (checker.promises.durability.Values, "committed_outside", lambda *_: iter(())),
-    "bad-value-once-read-lost": (checker.promises.durability.Durability, "_read", nothing),
-    "bad-value-from-nowhere": (checker.promises.durability.Durability, "_phantom", nothing),
-    "bad-leader-behind-its-quorum": (checker.promises.leader_history, "_pair", nothing),
-    "bad-votes-of-no-quorum": (checker.promises.evidence.Evidence, "_too_few", nothing),
-    "bad-newleader-acks-of-no-quorum": (checker.promises.evidence.Evidence, "_too_few", nothing),
-    "bad-quorum-of-half": (checker.promises.evidence.Evidence, "_too_few", nothing),
-    "bad-evidence-never-shown": (checker.promises.evidence.Evidence, "_end", nothing),
+    "bad-throne-empties-without-a-fault": (onethrone.checker.promises.convergence.Convergence, "_judge", nothing),
+    "bad-leader-without-quorum-stays": (
+        onethrone.checker.availability.Availability,
+        "may_have_quorum",
+        lambda *_: True,
+    ),
+    "bad-deaf-leader-stays": (onethrone.checker.effects.Effects, "apart", lambda *_, **__: ([0] * 3, [0] * 3)),
+    "bad-leader-of-paused-followers-stays": (onethrone.checker.effects.Effects, "paused", lambda *_: 0),
+    "bad-accepted-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_fell", nothing),
+    "bad-current-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_fell", nothing),
+    "bad-epoch-on-the-disk-forgotten-in-a-restart": (onethrone.checker.promises.epochs.Epochs, "_load", nothing),
+    "bad-vote-vanished-within-its-epoch": (onethrone.checker.promises.votes, "keeps", lambda *_: True),
+    "bad-epoch-not-on-the-disk-after-a-kill": (onethrone.checker.promises.stored.StoredAsReported, "_lost", nothing),
+    "bad-acknowledged-value-lost": (
+        onethrone.checker.promises.durability.Values,
+        "committed_outside",
+        lambda *_: iter(()),
+    ),
+    "bad-value-once-read-lost": (onethrone.checker.promises.durability.Durability, "_read", nothing),
+    "bad-value-from-nowhere": (onethrone.checker.promises.durability.Durability, "_phantom", nothing),
+    "bad-leader-behind-its-quorum": (onethrone.checker.promises.leader_history, "_pair", nothing),
+    "bad-votes-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
+    "bad-newleader-acks-of-no-quorum": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
+    "bad-quorum-of-half": (onethrone.checker.promises.evidence.Evidence, "_too_few", nothing),
+    "bad-evidence-never-shown": (onethrone.checker.promises.evidence.Evidence, "_end", nothing),
 }
 
 
@@ -273,7 +289,7 @@ def test_every_bad_history_has_a_rule_to_take_out() -> None:
 def test_the_verdict_does_not_depend_on_how_many_ops_come_at_a_time(
     name: str, together: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("checker.routing.TOGETHER", together)
+    monkeypatch.setattr("onethrone.checker.routing.TOGETHER", together)
     path = HISTORIES / f"{name}.jsonl"
     verdicts = []
     for at_a_time in (1, 3, 7, 1000):

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from checker.verdict import Verdict
+from onethrone.checker.verdict import Verdict
 from tests.checker.story import Story, good
 
 Vote = tuple[int, Any]

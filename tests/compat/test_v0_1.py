@@ -23,7 +23,7 @@ from typing import Any
 import pytest
 
 V0_1 = Path(__file__).with_name("v0_1")
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 EMITTED = ("shrunk-epochs/small/test_forgets_epoch.py", "shrunk-history/small/test_trunc_skipped.py")
 SEEDS_OF_A_BATCH = 12
 

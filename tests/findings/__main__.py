@@ -15,8 +15,8 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
-from checker.verdict import Verdict, check
-from harness.systems.zookeeper.txn_log import OUT_OF_ORDER
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness.systems.zookeeper.txn_log import OUT_OF_ORDER
 
 HERE = Path(__file__).parent
 PAGE = HERE.parents[1] / "docs" / "findings.md"
@@ -68,7 +68,7 @@ FINDINGS: dict[str, Callable[[Verdict], bool]] = {
 def run(name: str, results: Path) -> Verdict:
     """One run of a finding's schedule."""
     words = ["--plan", f"{HERE / name}.toml", "--schedule", f"{HERE / name}.json", "--results", str(results)]
-    command = [sys.executable, "-c", "from harness.cli import main; main()", "run", "--quiet", *words]
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--quiet", *words]
     subprocess.run(command, timeout=DEADLINE_S, check=False)
     return check(results / name / "latest")
 

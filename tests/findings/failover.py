@@ -13,9 +13,9 @@ import re
 import sys
 from pathlib import Path
 
-from harness.cli import onethrone
-from harness.runs.failover import figures, words
-from harness.runs.failover.figures import Failover
+from onethrone.harness.cli import onethrone
+from onethrone.harness.experiments.failover import figures, words
+from onethrone.harness.experiments.failover.figures import Failover
 from tests.findings.__main__ import HERE
 
 PAGE = HERE.parents[1] / "docs" / "failover.md"

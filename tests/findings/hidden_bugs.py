@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-from harness.explore.ensemble import Ensembles, ExplorationBounds
-from harness.explore.retelling import Retelling
-from harness.explore.search import Exploration
-from harness.explore.waiting import CONVERGENCE_MS
-from node.protocol.messages import Notification
-from node.protocol.server import Server
-from node.protocol.votes import Vote
+from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
+from onethrone.harness.explore.retelling import Retelling
+from onethrone.harness.explore.search import Exploration
+from onethrone.harness.explore.waiting import CONVERGENCE_MS
+from onethrone.node.protocol.messages import Notification
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Vote
 
 
 class CountsOldVotes(Server):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from harness.plan import checks
-from harness.plan.file import load
-from nemesis import schedule
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.file import load
+from onethrone.nemesis import schedule
 from tests.findings import failover
 from tests.findings.__main__ import FINDINGS, HERE, PAGE, note
 from tests.harness.test_failover import measured, row

@@ -121,7 +121,7 @@ def _peak_bytes() -> int:
 
 def ended(name: str, box: Box) -> Ended:
     """Draws the case and carries it out."""
-    from harness.cli import onethrone
+    from onethrone.harness.cli import onethrone
 
     out, err = (io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True) for _ in range(2))
     raised: list[BaseException] = []

@@ -25,9 +25,9 @@ RANDOM_HISTORIES = 40
 @contextlib.contextmanager
 def prepared(folder: Path) -> Iterator[Corpus]:
     """The corpus, made in `folder`; and commands that end where their checks end."""
-    from harness.serve.server import serving
-    from harness.simulator.run import simulate
-    from harness.simulator.simulated_run import SimulatorSettings
+    from onethrone.harness.serve.server import serving
+    from onethrone.harness.simulator.run import simulate
+    from onethrone.harness.simulator.simulated_run import SimulatorSettings
 
     for name in ("run", "small", "served", "v0_1"):
         (folder / name).mkdir()
@@ -77,9 +77,9 @@ def prepared(folder: Path) -> Iterator[Corpus]:
 
 def _prepare_node(folder: Path) -> None:
     """The files of a server that has seen two epochs."""
-    from node.agent.storage import Storage
-    from node.protocol.events import AppendTxns, StoreEpoch, StoreSnapshot
-    from node.wire.packets import encode_snapshot
+    from onethrone.node.agent.storage import Storage
+    from onethrone.node.protocol.events import AppendTxns, StoreEpoch, StoreSnapshot
+    from onethrone.node.wire.packets import encode_snapshot
     from tests.node.probe import txn
 
     folder.mkdir()
@@ -128,7 +128,7 @@ def started(*_: Any, **__: Any) -> NoReturn:
 @contextlib.contextmanager
 def _harmless(folder: Path) -> Iterator[None]:
     """Nothing is healed, removed, built or installed, and no program runs: mutated input holds shell commands."""
-    from harness.results import version
+    from onethrone.harness.results import version
 
     def forbidden(_: Any, command: Any, **__: Any) -> NoReturn:
         raise AssertionError(f"a case must not run {command}")
@@ -141,18 +141,18 @@ def _harmless(folder: Path) -> Iterator[None]:
         for name, what in (
             ("os.execv", forbidden),
             ("click.shell_completion.BashComplete._check_version", lambda shell: None),
-            ("harness.systems.nats.release._installed", lambda version: None),
-            ("harness.cli.system.started", started),
-            ("harness.cli.explore._ExplorationWatch.run", started),
-            ("harness.hosts.provision.images.Image.remove", started),
-            ("harness.hosts.provision.images.Image.size_bytes", 0),
-            ("harness.hosts.provision.images.Recipe.folder", started),
-            ("harness.hosts.provision.lab.end", started),
-            ("harness.hosts.provision.lab.running", list),
-            ("harness.hosts.ssh.remote.Remote.__init__", started),
-            ("harness.runs.bisect.installer._output", started),
-            ("harness.systems.pypi._pip", started),
-            ("harness.systems.pypi.releases", lambda project: saved.RELEASES),
+            ("onethrone.harness.systems.nats.release._installed", lambda version: None),
+            ("onethrone.harness.cli.system.started", started),
+            ("onethrone.harness.cli.explore._ExplorationWatch.run", started),
+            ("onethrone.harness.hosts.provision.images.Image.remove", started),
+            ("onethrone.harness.hosts.provision.images.Image.size_bytes", 0),
+            ("onethrone.harness.hosts.provision.images.Recipe.folder", started),
+            ("onethrone.harness.hosts.provision.lab.end", started),
+            ("onethrone.harness.hosts.provision.lab.running", list),
+            ("onethrone.harness.hosts.ssh.remote.Remote.__init__", started),
+            ("onethrone.harness.experiments.bisect.installer._output", started),
+            ("onethrone.harness.systems.pypi._pip", started),
+            ("onethrone.harness.systems.pypi.releases", lambda project: saved.RELEASES),
         ):
             stack.enter_context(patch(name, what))
         yield
@@ -161,31 +161,31 @@ def _harmless(folder: Path) -> Iterator[None]:
 @contextlib.contextmanager
 def _stopping() -> Iterator[None]:
     """Whatever would begin a run, a campaign, a search or hosts ends with `STARTED` instead."""
-    import harness.campaign.controller
-    import harness.campaign.places
-    import harness.cli.campaign
-    import harness.cli.hosts
-    import harness.cli.simulate
-    import harness.hosts.archive
-    import harness.hosts.provision.registry
-    import harness.runs.run
-    import harness.serve.catalogue
-    import harness.serve.server
-    import harness.serve.watching
-    import harness.shrink.run
-    import node.agent.agent
-    import node.agent.links
+    import onethrone.harness.campaign.controller
+    import onethrone.harness.campaign.places
+    import onethrone.harness.cli.campaign
+    import onethrone.harness.cli.hosts
+    import onethrone.harness.cli.simulate
+    import onethrone.harness.common.archive
+    import onethrone.harness.hosts.provision.registry
+    import onethrone.harness.runs.run
+    import onethrone.harness.serve.catalogue
+    import onethrone.harness.serve.server
+    import onethrone.harness.serve.watching
+    import onethrone.harness.shrink.run
+    import onethrone.node.agent.agent
+    import onethrone.node.agent.links
 
     def unlocked(controller: Any) -> NoReturn:
         controller.books.close()
         started()
 
-    hosts_for = harness.hosts.provision.registry.hosts_for
+    hosts_for = onethrone.harness.hosts.provision.registry.hosts_for
 
     def hosts(spec: Any, *say: Any) -> Any:
         return started() if spec.made else hosts_for(spec, *say)
 
-    command: Any = harness.cli.simulate
+    command: Any = onethrone.harness.cli.simulate
     real = command.RunRecipe.run
     calls = 0
 
@@ -195,7 +195,7 @@ def _stopping() -> Iterator[None]:
         short = (recipe.schedule or recipe.settings).duration_s < 100 and recipe.servers < 8
         return real(recipe, **how) if calls % 4 == 0 and short else started()
 
-    run = node.agent.agent.Agent.run
+    run = onethrone.node.agent.agent.Agent.run
 
     async def briefly(agent: Any) -> int:
         import asyncio
@@ -203,7 +203,7 @@ def _stopping() -> Iterator[None]:
         asyncio.get_running_loop().call_later(NODE_S, agent.stop, 0, "it was not refused")
         return await run(agent)
 
-    listen = node.agent.agent.Agent.listen
+    listen = onethrone.node.agent.agent.Agent.listen
 
     async def listening(agent: Any) -> None:
         if isolated():
@@ -211,13 +211,13 @@ def _stopping() -> Iterator[None]:
         else:
             agent.begin()
 
-    begin = node.agent.agent.Agent.begin
+    begin = onethrone.node.agent.agent.Agent.begin
 
     def begun(agent: Any) -> None:
         begin(agent)
         agent.stop(0, "it began")
 
-    serve_forever = harness.serve.server.ResultsServer.serve_forever
+    serve_forever = onethrone.harness.serve.server.ResultsServer.serve_forever
 
     def serving_forever(server: Any, poll_interval: float) -> None:
         if threading.current_thread() is threading.main_thread():
@@ -226,26 +226,26 @@ def _stopping() -> Iterator[None]:
 
     with contextlib.ExitStack() as stack:
         for where, name, what in (
-            (harness.runs.run._HostsRun, "carry_out", started),
-            (harness.campaign.controller.Controller, "run", unlocked),
-            (harness.serve.catalogue, "LOOK_AGAIN_S", 0),  # or pages show the files of an earlier case
-            (harness.serve.watching, "FOLLOWED_MAX", 0),
-            (harness.hosts.archive, "build", cache(harness.hosts.archive.build)),
-            (harness.campaign.places, "check", started),
-            (harness.cli.campaign, "_check_again", lambda plan, say: None),
-            (harness.hosts.provision.registry, "hosts_for", hosts),
-            (harness.hosts.provision.registry, "up", started),
+            (onethrone.harness.runs.run._HostsRun, "carry_out", started),
+            (onethrone.harness.campaign.controller.Controller, "run", unlocked),
+            (onethrone.harness.serve.catalogue, "LOOK_AGAIN_S", 0),  # or pages show the files of an earlier case
+            (onethrone.harness.serve.watching, "FOLLOWED_MAX", 0),
+            (onethrone.harness.common.archive, "build", cache(onethrone.harness.common.archive.build)),
+            (onethrone.harness.campaign.places, "check", started),
+            (onethrone.harness.cli.campaign, "_check_again", lambda plan, say: None),
+            (onethrone.harness.hosts.provision.registry, "hosts_for", hosts),
+            (onethrone.harness.hosts.provision.registry, "up", started),
             (command.RunRecipe, "run", now_and_then),
             (command._Keeper, "explain", lambda keeper, recipe, run, folder: None),
-            (harness.cli.simulate, "find", started),
-            (harness.cli.simulate, "search", started),
+            (onethrone.harness.cli.simulate, "find", started),
+            (onethrone.harness.cli.simulate, "search", started),
             (command.Sweep, "run", started),
-            (harness.shrink.run, "smallest", started),
-            (harness.serve.server.ResultsServer, "serve_forever", serving_forever),
-            (node.agent.agent.Agent, "run", briefly),
-            (node.agent.agent.Agent, "listen", listening),
-            (node.agent.links.Links, "dial", lambda links, effect: None),
-            (node.agent.agent.Agent, "begin", begun),
+            (onethrone.harness.shrink.run, "smallest", started),
+            (onethrone.harness.serve.server.ResultsServer, "serve_forever", serving_forever),
+            (onethrone.node.agent.agent.Agent, "run", briefly),
+            (onethrone.node.agent.agent.Agent, "listen", listening),
+            (onethrone.node.agent.links.Links, "dial", lambda links, effect: None),
+            (onethrone.node.agent.agent.Agent, "begin", begun),
         ):
             stack.enter_context(patch.object(where, name, what))
         yield

@@ -7,17 +7,17 @@ from pathlib import Path
 
 import msgspec
 
-from harness.campaign import figures
-from harness.explore.ensemble import Ensembles, ExplorationBounds
-from harness.explore.search import Exploration
-from harness.plan.hosts import HostsPlan
-from harness.plan.schema import Plan
-from harness.runs.bisect.bisection import Bisection, ReleaseRun, TriedRelease
-from harness.runs.failover import schedules
-from harness.runs.failover.measuring import FailoverPlan, Measurement, Target
-from harness.simulator.run import simulate
-from harness.watch.progress import Progress
-from node.protocol.server import Server
+from onethrone.harness.campaign import figures
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments.bisect.bisection import Bisection, ReleaseRun, TriedRelease
+from onethrone.harness.experiments.failover import schedules
+from onethrone.harness.experiments.failover.measuring import FailoverPlan, Measurement, Target
+from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
+from onethrone.harness.explore.search import Exploration
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.simulator.run import simulate
+from onethrone.node.protocol.server import Server
 
 RELEASES = ("0.3.11", "0.3.12", "0.3.13")
 MEASURED = "runs/1-onethrone/20260101T000000Z"

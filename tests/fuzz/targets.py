@@ -29,7 +29,7 @@ class Target(NamedTuple):
 
 def onethrone(words: list[str], box: Box) -> int:
     """The command line, in this process.  SystemExit has its code."""
-    from harness.cli import onethrone
+    from onethrone.harness.cli import onethrone
 
     onethrone.main(words)
     raise AssertionError
@@ -245,7 +245,7 @@ def _run_command(box: Box) -> list[str]:
 
 
 def _campaign_text(box: Box) -> bytes:
-    from harness.campaign.template import TEMPLATE
+    from onethrone.harness.campaign.template import TEMPLATE
 
     rng = box.rng
     text = rng.choice([
@@ -279,7 +279,7 @@ def _campaign_command(words: list[str], box: Box) -> int:
     except SystemExit as stop:
         if stop.code != STARTED or "--resume" not in words:
             raise
-    from harness.campaign.report import write
+    from onethrone.harness.campaign.report import write
 
     write(box.folder / "campaign")  # the campaign itself does, in a process of its own
     return STARTED
@@ -408,7 +408,7 @@ def _log_changed(rng: Random, data: bytes) -> bytes:
 
 
 def _node_command(words: list[str], box: Box) -> int:
-    from node.__main__ import main
+    from onethrone.node.__main__ import main
 
     return main(words)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from harness.cli.onethrone import onethrone
+from onethrone.harness.cli.onethrone import onethrone
 from tests.fuzz.commands import TARGETS, cases
 from tests.fuzz.tool_targets import GROUPS
 

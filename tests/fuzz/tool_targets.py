@@ -8,7 +8,7 @@ import zipfile
 from functools import partial
 from pathlib import Path
 
-from harness.systems import registry
+from onethrone.harness.systems import registry
 from tests.fuzz.box import HERE, SSH_CONFIG, Box
 from tests.fuzz.mutations import by_bytes
 from tests.fuzz.saved import MEASURED, OUTCOME, SUM

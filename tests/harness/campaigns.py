@@ -13,10 +13,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from harness.campaign import child, journal
-from harness.campaign.tally import Tally, add_up
+from onethrone.harness.campaign import child, journal
+from onethrone.harness.campaign.tally import Tally, add_up
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 QUICK = """
 name = "quick"

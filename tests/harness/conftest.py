@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.hosts.ssh import SSH_TRANSPORTS, SshTransport
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness.hosts.ssh import SSH_TRANSPORTS, SshTransport
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.dask_cluster import cluster  # noqa: F401 - a fixture
 from tests.harness.sshd import Sshd
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
-from harness.simulator.sweep import ClusterGone, workers_of
+from onethrone.harness.simulator.sweep import ClusterGone, workers_of
 
 DEADLINE_S = 120.0
 REPOSITORY = Path(__file__).parents[2]

@@ -7,13 +7,13 @@ from typing import Any
 
 import msgspec
 
-from checker.names import CODES
-from harness.campaign.coverage import Coverage
-from harness.campaign.journal import CampaignJournal, Job
-from harness.campaign.outcome import CountedOutcome, Failure, save
-from harness.campaign.plan import PLAN, CampaignPlan, InSimulator, OnHosts
-from harness.campaign.signature import Signature
-from harness.campaign.tally import DONE
+from onethrone.checker.names import CODES
+from onethrone.harness.campaign.coverage import Coverage
+from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.outcome import CountedOutcome, Failure, save
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan, InSimulator, OnHosts
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.tally import DONE
 
 PLAN_OF_ONE = CampaignPlan(hosts=OnHosts(ensembles=("lab:3",)), simulator=InSimulator(processes=0))
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from markupsafe import Markup
 
-from harness.cli.onethrone import main
-from harness.serve.server import serving
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.serve.server import serving
 from tests.harness.serving import get
 
 VALID = {"valid": True, "invalid": False, "unknown": "unknown"}

@@ -10,11 +10,11 @@ import contextlib
 import random
 from typing import NamedTuple
 
-from harness.explore.ensemble import Ensembles, ExplorationBounds, State, Way
-from harness.explore.search import Exploration
-from harness.explore.waiting import NEVER_MS, passed_ms
-from node import bugs
-from node.protocol.server import Server
+from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds, State, Way
+from onethrone.harness.explore.search import Exploration
+from onethrone.harness.explore.waiting import NEVER_MS, passed_ms
+from onethrone.node import bugs
+from onethrone.node.protocol.server import Server
 
 
 class Reached(NamedTuple):

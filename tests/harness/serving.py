@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import pytest
 
-from checker.verdict import check
-from harness.serve.server import ResultsServer, serving
+from onethrone.checker.verdict import check
+from onethrone.harness.serve.server import ResultsServer, serving
 
 HISTORIES = Path(__file__).parents[1] / "histories"
 LATER = (

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from harness.runs.observer import Observer
-from harness.simulator.clock import SECOND
-from harness.simulator.ground import Pipe, SimulatedHost, SimulatedLink, SimulatedProcess
-from harness.simulator.knobs import Knobs
-from harness.simulator.nemesis import SimulatedNemesis
-from harness.simulator.recorder import MemoryRecorder
-from harness.simulator.world import World
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
-from node.config import Config, Member
-from node.protocol.events import Event
-from node.protocol.server import Server
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.ground import Pipe, SimulatedHost, SimulatedLink, SimulatedProcess
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.nemesis import SimulatedNemesis
+from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.world import World
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+from onethrone.node.config import Config, Member
+from onethrone.node.protocol.events import Event
+from onethrone.node.protocol.server import Server
 
 
 class Ensemble:
@@ -40,7 +40,7 @@ class Ensemble:
         self.world = World(seed, configs, addresses, knobs, Watched, self._report)
         self.record = MemoryRecorder(lambda: self.world.now)
         roles = {name: {"sid": config.sid} for name, config in configs.items()}
-        self.observer = Observer(self.record, roles, [], _Quiet())  # type: ignore[arg-type]
+        self.observer = ClusterMonitor(self.record, roles, [], _Quiet())  # type: ignore[arg-type]
         self.knobs = knobs
         hand_over = self.world.network.hand_over
         hosts_of = {path: hosts for hosts, path in self.world.network.paths.items()}

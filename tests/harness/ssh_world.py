@@ -21,9 +21,9 @@ from pathlib import Path
 
 from paramiko import HostKeys
 
-from harness import HarnessError, UsageError
-from harness.hosts.ssh import SshTransport
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.sshd import DEADLINE_S, PORT, Sshd, make_key
 
 _SSHD = ("LogLevel DEBUG", "MaxAuthTries 6", "MaxStartups 100")

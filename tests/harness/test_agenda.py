@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from harness.simulator.agenda import Agenda, Happening
+from onethrone.harness.simulator.agenda import Agenda, Happening
 
 
 def test_it_gives_what_a_stable_sort_gives_and_nothing_early() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
-from harness.cli.onethrone import onethrone
+from onethrone.harness.cli.onethrone import onethrone
 from tests.harness.outputs import command
 
 NEED_NOTHING = {

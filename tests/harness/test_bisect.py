@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from checker.verdict import check
-from harness.cli.onethrone import main
-from harness.plan.schema import Plan
-from harness.results import verdict_file
-from harness.results.folder import create
-from harness.runs.bisect import trials
-from harness.runs.bisect.bisection import Bisection, Outcome, ReleaseRun, TriedRelease, outcome_of
-from harness.runs.bisect.search import Change, State, chance_of_a_miss, changes, next_to_try
-from harness.runs.run import RunOutcome
-from harness.watch.progress import Progress
-from nemesis import storm
+from onethrone.checker.verdict import check
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments.bisect import trials
+from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, ReleaseRun, TriedRelease, outcome_of
+from onethrone.harness.experiments.bisect.search import Change, State, chance_of_a_miss, changes, next_to_try
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results import verdict_file
+from onethrone.harness.results.folder import create
+from onethrone.harness.runs.run import RunOutcome
+from onethrone.nemesis import storm
 
 HISTORIES = Path(__file__).parents[1] / "histories"
 BROKEN, HELD = HISTORIES / "bad-acknowledged-value-lost.jsonl", HISTORIES / "good-run.jsonl"
@@ -206,7 +206,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
 def test_an_install_command_that_fails_is_reported_in_one_sentence(
     failed: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], command: str, says: str
 ) -> None:
-    monkeypatch.setattr("harness.runs.bisect.installer.DEADLINE_S", 2 if "sleep" in command else 60)
+    monkeypatch.setattr("onethrone.harness.experiments.bisect.installer.DEADLINE_S", 2 if "sleep" in command else 60)
     assert (
         onethrone(failed, "--versions", "1,2", "--install", command, "--results", failed / "results", "--quiet") == 254
     )

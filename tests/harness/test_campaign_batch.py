@@ -10,16 +10,16 @@ from typing import Any
 import msgspec
 import pytest
 
-from checker.verdict import check
-from harness.campaign import batch, journal, outcome
-from harness.campaign.journal import Job, WorkSpec
-from harness.campaign.ledger import Books
-from harness.campaign.outcome import CountedOutcome
-from harness.campaign.plan import PLAN, SIMULATOR, load
-from harness.campaign.signature import Signature
-from harness.simulator.branching import RunRecipe
-from harness.simulator.guided import search
-from harness.simulator.simulated_run import SimulatedRun
+from onethrone.checker.verdict import check
+from onethrone.harness.campaign import batch, journal, outcome
+from onethrone.harness.campaign.journal import Job, WorkSpec
+from onethrone.harness.campaign.ledger import Books
+from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.plan import PLAN, SIMULATOR, load
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.guided import search
+from onethrone.harness.simulator.simulated_run import SimulatedRun
 from tests.harness.campaigns import QUICK
 
 RUNS = 24

@@ -18,19 +18,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from checker.verdict import check
-from harness import UsageError
-from harness.campaign import coverage, figures, follow, host_run, journal, signature, tally, watch
-from harness.campaign import outcome as outcomes
-from harness.campaign.child import Child, alive, end_orphans
-from harness.campaign.controller import Controller
-from harness.campaign.coverage import Coverage, Lengths
-from harness.campaign.journal import CampaignJournal, Job
-from harness.campaign.ledger import Books
-from harness.campaign.outcome import CountedOutcome
-from harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, InSimulator, OnHosts, Retention, Setting
-from harness.campaign.tally import Tally, add_up
-from harness.watch.terminal import printable
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import coverage, figures, follow, host_run, journal, signature, tally, watch
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.child import Child, alive, end_orphans
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.coverage import Coverage, Lengths
+from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.ledger import Books
+from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, InSimulator, OnHosts, Retention, Setting
+from onethrone.harness.campaign.tally import Tally, add_up
+from onethrone.harness.common.terminal import printable
 from tests.checker.story import Story, cut
 from tests.harness.campaigns import until
 
@@ -437,11 +437,11 @@ def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_i
 
 
 def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_setting(tmp_path: Path) -> None:
-    from harness.campaign import batch, figures, plan, report
-    from harness.campaign.journal import Job
-    from harness.campaign.tally import Tally
-    from harness.simulator.run import simulate
-    from harness.simulator.source_run import given
+    from onethrone.harness.campaign import batch, figures, plan, report
+    from onethrone.harness.campaign.journal import Job
+    from onethrone.harness.campaign.tally import Tally
+    from onethrone.harness.simulator.run import simulate
+    from onethrone.harness.simulator.source_run import given
 
     kills = plan.CampaignPlan(name="night", mixes={"kills": ("kill",)})
     job = Job("s00001", "simulate", plan.SIMULATOR, "plain", 3, "kills", 68, system="onethrone")

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, load, run_lengths_s, run_plan, seconds_of
-from harness.campaign.rotation import deal, deck
-from harness.campaign.template import TEMPLATE
-from harness.plan import checks
-from harness.plan.schema import system_of, time_limit_s
+from onethrone.harness import UsageError
+from onethrone.harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, load, run_lengths_s, run_plan, seconds_of
+from onethrone.harness.campaign.rotation import deal, deck
+from onethrone.harness.campaign.template import TEMPLATE
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.schema import system_of, time_limit_s
 from tests.toys.claimant import ClaimantSettings
 
 

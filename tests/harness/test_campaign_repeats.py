@@ -11,14 +11,14 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from harness.campaign import coverage, host_run, markdown, report
-from harness.campaign import outcome as outcomes
-from harness.campaign.controller import Controller
-from harness.campaign.journal import SPEC, Job, WorkSpec
-from harness.campaign.ledger import Books
-from harness.campaign.outcome import CountedOutcome
-from harness.campaign.tally import DONE
-from harness.campaign.verdict import decide
+from onethrone.harness.campaign import coverage, host_run, markdown, report
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.journal import SPEC, Job, WorkSpec
+from onethrone.harness.campaign.ledger import Books
+from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.tally import DONE
+from onethrone.harness.campaign.verdict import decide
 from tests.harness.nights import PLAN_OF_ONE, night
 
 HISTORIES = Path(__file__).parents[1] / "histories"

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from harness import HarnessError, HostError
-from harness.campaign import places
-from harness.campaign.controller import Controller
-from harness.campaign.ledger import Books
-from harness.campaign.tally import Tally
+from onethrone.harness import HarnessError, HostError
+from onethrone.harness.campaign import places
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.ledger import Books
+from onethrone.harness.campaign.tally import Tally
 from tests.harness.nights import PLAN_OF_ONE, night
 from tests.harness.outputs import command
 

@@ -15,12 +15,12 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from checker.verdict import check
-from harness.campaign import journal
-from harness.campaign.plan import load
-from harness.campaign.tally import DONE
-from harness.cli.campaign import _begin
-from harness.cli.onethrone import main
+from onethrone.checker.verdict import check
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign.plan import load
+from onethrone.harness.campaign.tally import DONE
+from onethrone.harness.cli.campaign import _begin
+from onethrone.harness.cli.onethrone import main
 from tests.harness.campaigns import (
     ONETHRONE,
     PLANTED,

@@ -10,18 +10,18 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from checker.reported_errors import ReportedError
-from harness.campaign import places
-from harness.campaign.controller import Controller
-from harness.campaign.journal import Job
-from harness.campaign.outcome import CountedOutcome, Failure
-from harness.campaign.outcome import save as save_outcome
-from harness.campaign.plan import VIOLATION, CampaignPlan, InSimulator, OnHosts, Setting, load
-from harness.campaign.report import write as write_report
-from harness.campaign.signature import Signature
-from harness.campaign.tally import DONE, Tally, add_up
-from harness.campaign.verdict import CampaignVerdict, decide
-from harness.plan.schema import EnsemblePlan
+from onethrone.checker.reported_errors import ReportedError
+from onethrone.harness.campaign import places
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.outcome import CountedOutcome, Failure
+from onethrone.harness.campaign.outcome import save as save_outcome
+from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, InSimulator, OnHosts, Setting, load
+from onethrone.harness.campaign.report import write as write_report
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.tally import DONE, Tally, add_up
+from onethrone.harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.plan.schema import EnsemblePlan
 from tests.harness.outputs import VALID, command, pages_say
 from tests.harness.test_campaign_parts import run_of
 

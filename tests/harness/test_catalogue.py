@@ -1,6 +1,6 @@
 """The bug history: every planted bug breaks its promise on its smallest known case, and the correct server none.
 
-The cases are `tests/bugs/*.json`; `python -m harness.shrink.catalogue --keep NAME` finds and shrinks one anew.
+The cases are `tests/bugs/*.json`; `python -m onethrone.harness.shrink.catalogue --keep NAME` finds one again.
 """
 
 from __future__ import annotations
@@ -10,16 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from checker import names
-from checker.vacuity import NO_FAULT
-from harness import UsageError
-from harness.cli.onethrone import main
-from harness.shrink import case_file
-from harness.shrink.catalogue import page
-from harness.simulator import trials
-from harness.simulator.catalogue import Found, find
-from harness.simulator.sweep import SweepSpec
-from node import bugs
+from onethrone.checker import names
+from onethrone.checker.vacuity import NO_FAULT
+from onethrone.harness import UsageError
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.shrink import case_file
+from onethrone.harness.shrink.catalogue import page
+from onethrone.harness.simulator import trials
+from onethrone.harness.simulator.catalogue import Found, find
+from onethrone.harness.simulator.sweep import SweepSpec
+from onethrone.node import bugs
 
 HERE = Path(__file__).parents[1] / "bugs"
 DOCS = Path(__file__).parents[2] / "docs"

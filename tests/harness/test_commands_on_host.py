@@ -19,10 +19,10 @@ from typing import Any
 
 import pytest
 
-from harness.systems.described import commands_on_host
-from harness.systems.described.clients import CommandClients
-from harness.systems.described.commands_on_host import MARK
-from harness.workloads.base import Failed, Unknown
+from onethrone.harness.systems.described import commands_on_host
+from onethrone.harness.systems.described.clients import CommandClients
+from onethrone.harness.systems.described.commands_on_host import MARK
+from onethrone.harness.workloads.base import Failed, Unknown
 from tests.addresses import network
 
 PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]

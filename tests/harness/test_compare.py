@@ -9,12 +9,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness.campaign.compare import all_in_one, compare, table
-from harness.campaign.coverage import Coverage, Lengths
-from harness.campaign.outcome import Failure
-from harness.campaign.plan import VIOLATION, Setting
-from harness.campaign.signature import Signature
-from harness.cli.onethrone import main
+from onethrone.harness.campaign.compare import all_in_one, compare, table
+from onethrone.harness.campaign.coverage import Coverage, Lengths
+from onethrone.harness.campaign.outcome import Failure
+from onethrone.harness.campaign.plan import VIOLATION, Setting
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.cli.onethrone import main
 from tests.harness.nights import PLAN_OF_ONE, broke, night
 
 FELL = broke("epoch-decreased", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")

@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from harness.simulator import compiled, hints
-from harness.simulator.worker import make_processes
-from node import bugs, protocol
+from onethrone.harness.simulator import compiled, hints
+from onethrone.harness.simulator.worker import make_processes
+from onethrone.node import bugs, protocol
 
 DEADLINE_S = 300
 SEEDS = range(6)
@@ -33,7 +33,7 @@ class Outcome(NamedTuple):
 
 def outcome(seed: int, bug: str) -> tuple[bool, Outcome]:
     """Whether it was compiled, and what came of it."""
-    from harness.simulator.run import simulate
+    from onethrone.harness.simulator.run import simulate
 
     run = simulate(seed, bug=bug)
     digest = hashlib.sha256(run.history()).hexdigest()
@@ -65,8 +65,8 @@ def test_compiled_servers_give_the_histories_of_the_sources_byte_for_byte(
 
 
 def failures_of(folder: Path) -> list[str]:
-    from harness.simulator.branching import RunRecipe
-    from harness.simulator.source_run import given
+    from onethrone.harness.simulator.branching import RunRecipe
+    from onethrone.harness.simulator.source_run import given
 
     run = given(folder)
     assert run.seed is not None
@@ -79,12 +79,12 @@ def test_a_compiled_server_survives_a_leadership_that_ends_as_it_begins(workers:
 
 
 def test_the_whole_core_is_compiled_but_for_what_no_step_of_it_runs() -> None:
-    core = {f"node.protocol.{module.name}" for module in pkgutil.iter_modules(protocol.__path__)}
-    assert core - set(compiled.MODULES) == {"node.protocol.describe", "node.protocol.states"}
+    core = {f"onethrone.node.protocol.{module.name}" for module in pkgutil.iter_modules(protocol.__path__)}
+    assert core - set(compiled.MODULES) == {"onethrone.node.protocol.describe", "onethrone.node.protocol.states"}
 
 
 def layers() -> list[str]:
-    from node.protocol.server import Server
+    from onethrone.node.protocol.server import Server
 
     return [layer.__name__ for layer in Server.__mro__]
 
@@ -98,17 +98,17 @@ def test_a_compiled_server_finds_its_methods_in_the_same_order_of_layers(workers
     [
         ("", True),
         ("compiled._stamp = lambda: 'of changed sources'", False),
-        ("import node.protocol.server", False),
+        ("import onethrone.node.protocol.server", False),
         ("import os; os.environ[compiled.SWITCH] = 'no'", False),
     ],
     ids=["built", "a source has changed", "the sources are loaded", "switched off"],
 )
 def test_a_process_takes_the_compiled_modules_only_where_they_are_the_present_sources(before: str, used: bool) -> None:
     code = f"""
-from harness.simulator import compiled
+from onethrone.harness.simulator import compiled
 {before}
 used = compiled.use()
-from harness.simulator import world
+from onethrone.harness.simulator import world
 print(used, compiled.in_use(), world.__file__.endswith(".so"))
 """
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=DEADLINE_S, check=True)
@@ -118,9 +118,9 @@ print(used, compiled.in_use(), world.__file__.endswith(".so"))
 def test_a_message_is_freed_safely_however_deep_it_lies_in_what_is_freed() -> None:
     """Python puts off what lies 50 levels deep, and notes that in a header which `acyclic` classes of mypyc lack."""
     code = """
-from harness.simulator import compiled
+from onethrone.harness.simulator import compiled
 assert compiled.use()
-from node.protocol.messages import QuorumPacket
+from onethrone.node.protocol.messages import QuorumPacket
 for depth in range(200):
     nested = [QuorumPacket(1, zxid, None) for zxid in range(3)]
     for _ in range(depth):
@@ -132,11 +132,11 @@ for depth in range(200):
 def test_the_command_check_takes_the_compiled_checkers_and_says_the_same() -> None:
     code = """
 import sys
-from harness.cli import main
+from onethrone.harness.cli import main
 try:
     main()
 finally:
-    print(sys.modules["checker.routing"].__file__[-3:], file=sys.stderr)
+    print(sys.modules["onethrone.checker.routing"].__file__[-3:], file=sys.stderr)
 """
     history = Path(__file__).parents[1] / "histories" / "bad-two-leaders-in-one-epoch.jsonl"
     words = [sys.executable, "-c", code, "check", "--json", str(history)]
@@ -166,7 +166,7 @@ def test_a_dataclass_that_is_spelt_out_has_the_same_fields_defaults_and_equality
         one, same, other = (names["Learning"](3, 10, epoch=epoch) for epoch in (5, 5, 6))
         return vars(one), one == same, one == other, one.waiting is same.waiting, is_dataclass(one)
 
-    text = compiled._source("node.protocol.following").read_text()
+    text = compiled._source("onethrone.node.protocol.following").read_text()
     fields, *alike, generated = made(text)
     assert generated
     assert made(hints.with_hints(text)) == (fields, *alike, False)

@@ -14,7 +14,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from harness.cli.onethrone import onethrone
+from onethrone.harness.cli.onethrone import onethrone
 from tests.terminal import Terminal
 
 BIN = Path(sys.executable).parent
@@ -172,7 +172,7 @@ WORDS = [
 def test_no_answer_waits_for_paramiko_or_networkx(here: Path, words: str) -> None:
     program = """
 import sys
-from harness.cli import main
+from onethrone.harness.cli import main
 try:
     main([])
 finally:

@@ -11,15 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import Op, read
-from harness.hosts.injector_client import Answer
-from harness.results.recorder import Recorder
-from harness.runs.conductor import ConductorOnHosts
-from harness.runs.observer import Observer
-from harness.watch.progress import Progress
-from nemesis.faults import Fault, Order, When
-from nemesis.limits import Limits
-from nemesis.schedule import Schedule
+from onethrone.checker.history import Op, read
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.injector_client import Answer
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.conductor import ConductorOnHosts
+from onethrone.nemesis.faults import Fault, Order, When
+from onethrone.nemesis.limits import Limits
+from onethrone.nemesis.schedule import Schedule
 
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 60
@@ -28,7 +28,7 @@ DEADLINE_S = 60
 @pytest.fixture(autouse=True)
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing is gained here by waiting between two tries."""
-    monkeypatch.setattr("nemesis.conductor.UNDO_AGAIN_S", 0.01)
+    monkeypatch.setattr("onethrone.nemesis.conductor.UNDO_AGAIN_S", 0.01)
 
 
 FREEZE = Fault(id="f1", kind="clock", at_s=0.0, for_s=0.1, targets="random", params={"change": "freeze"})
@@ -47,7 +47,7 @@ def conducted(path: Path, send_all: SendAll, *faults: Fault) -> tuple[list[Op], 
         seed=1, servers=3, duration_s=0.2, calm_s=0.0, majority_at_s=0.2, everyone_at_s=0.2, faults=faults
     )
     record, progress = Recorder(path), Progress(quiet=True)
-    observer = Observer(record, HOSTS, (), progress)
+    observer = ClusterMonitor(record, HOSTS, (), progress)
     conductor = ConductorOnHosts(schedule, send_all, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress)
     conductor.run()
     record.close()
@@ -110,7 +110,7 @@ def test_a_start_whose_sending_raises_is_undone_and_makes_the_run_incomplete(tmp
 def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_path: Path) -> None:
     schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(FREEZE,))
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
-    observer = Observer(record, HOSTS, (), progress)
+    observer = ClusterMonitor(record, HOSTS, (), progress)
 
     def follow() -> None:
         for host in HOSTS:
@@ -131,7 +131,7 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
 def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
     schedule = Schedule(1, 3, duration_s=0.1, calm_s=0.0, majority_at_s=0.1, everyone_at_s=0.1, faults=(FREEZE,))
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
-    observer = Observer(record, HOSTS, (), progress)
+    observer = ClusterMonitor(record, HOSTS, (), progress)
     seen = []
 
     def look(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
@@ -147,7 +147,7 @@ def test_the_cut_of_act_one_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
     cut = Fault("f1", "partition", 0.0, targets="leader", shape="isolate")
     schedule = Schedule(1, 3, duration_s=60, calm_s=0.0, majority_at_s=0.0, everyone_at_s=60, faults=(cut,))
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
-    observer = Observer(record, HOSTS, (), progress)
+    observer = ClusterMonitor(record, HOSTS, (), progress)
 
     def elect() -> None:
         observer.report("n2", "started", {}, controller_ns=time.monotonic_ns())
@@ -181,7 +181,7 @@ def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path
         record.failed.set()
         return yes(orders)
 
-    observer = Observer(record, HOSTS, (), progress)
+    observer = ClusterMonitor(record, HOSTS, (), progress)
     conductor = ConductorOnHosts(
         schedule, disk_is_full, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress
     )
@@ -215,7 +215,7 @@ def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_bega
         record.failed.set()
 
     began = time.monotonic()
-    observer = Observer(record, HOSTS, (), progress)
+    observer = ClusterMonitor(record, HOSTS, (), progress)
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
     ender = threading.Thread(target=end)
     ender.start()
@@ -234,7 +234,7 @@ class Servers:
 
     def __init__(self, path: Path, on_undo: Callable[[Servers, str], object]) -> None:
         self.record, self.on_undo = Recorder(path), on_undo
-        self.observer = Observer(self.record, HOSTS, (), Progress(quiet=True))
+        self.observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         self.absent_at_faults: list[set[str]] = []
         for host in HOSTS:
             self.start(host)
@@ -312,7 +312,7 @@ def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(t
 
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
     conductor = ConductorOnHosts(
-        schedule, send_all, addresses, record, Observer(record, HOSTS, (), progress), progress, arm
+        schedule, send_all, addresses, record, ClusterMonitor(record, HOSTS, (), progress), progress, arm
     )
     conductor.run()
     record.close()

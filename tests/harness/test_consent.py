@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.campaign import places
-from harness.campaign.plan import CampaignPlan, OnHosts, hosts_of, with_consent
-from harness.cli.onethrone import main
-from harness.hosts import consent
-from harness.hosts.cluster import cluster
-from harness.plan.schema import HostsPlan, Plan
-from harness.watch.progress import Progress
-from nemesis import schedule as schedules
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import places
+from onethrone.harness.campaign.plan import CampaignPlan, OnHosts, hosts_of, with_consent
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.runs import consent
+from onethrone.harness.runs.cluster import cluster
+from onethrone.nemesis import schedule as schedules
 
 THEIRS = HostsPlan(names=("n1", "n2", "n3"))
 
@@ -61,7 +61,7 @@ def test_a_campaign_names_the_strangers_of_all_its_ensembles_at_once() -> None:
 
 @pytest.mark.parametrize("command", ["run", "campaign", "failover", "bisect", "shrink"])
 def test_every_command_that_hits_hosts_has_the_option(command: str, capsys: pytest.CaptureFixture[str]) -> None:
-    importlib.import_module(f"harness.cli.{command}")
+    importlib.import_module(f"onethrone.harness.cli.{command}")
     with pytest.raises(SystemExit):
         main([command, "--help"])
     said = capsys.readouterr().out

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from harness import HostError
-from harness.hosts import data_folder
-from harness.hosts.ssh.remote import Completed, Remote
+from onethrone.harness import HostError
+from onethrone.harness.hosts import data_folder
+from onethrone.harness.hosts.ssh.remote import Completed, Remote
 
 
 class ThisHost(Remote):

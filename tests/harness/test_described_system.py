@@ -10,19 +10,29 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.cli import main, systems
-from harness.plan import toml
-from harness.plan.file import load, save
-from harness.plan.schema import Plan
-from harness.results.run_op import run_value
-from harness.systems import registry
-from harness.systems.base import Complaint, Ensemble, Follow, Place, ProcessStarted, Said, Statement, System, Unreadable
-from harness.systems.described.commands_on_host import MARK
-from harness.systems.described.description import read
-from harness.systems.described.here import started
-from harness.systems.described.patterns import Pattern
-from harness.systems.described.trial import Trial
+from onethrone.harness import UsageError
+from onethrone.harness.cli import main, systems
+from onethrone.harness.plan import toml
+from onethrone.harness.plan.file import load, save
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import (
+    Complaint,
+    Ensemble,
+    Follow,
+    Place,
+    ProcessStarted,
+    Said,
+    Statement,
+    System,
+    Unreadable,
+)
+from onethrone.harness.systems.described.commands_on_host import MARK
+from onethrone.harness.systems.described.description import read
+from onethrone.harness.systems.described.here import started
+from onethrone.harness.systems.described.patterns import Pattern
+from onethrone.harness.systems.described.trial import Trial
 from tests.addresses import network
 from tests.harness.campaigns import until
 
@@ -327,7 +337,7 @@ def test_a_server_is_started_here_to_try_every_command(tmp_path: Path, monkeypat
         return None
 
     monkeypatch.setattr(socket, "create_connection", lambda *to: until(lambda: connected(*to), "it listens", 60))
-    monkeypatch.setattr("harness.systems.described.here.CLIENT_S", 60.0)
+    monkeypatch.setattr("onethrone.harness.systems.described.here.CLIENT_S", 60.0)
     (tmp_path / "thing.toml").write_text(
         """
 start = "echo I lead term 3; touch said; sleep 1000"

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from harness.plan.hosts import HostsPlan
-from harness.plan.schema import BoundsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
-from harness.runs import scheduling
-from harness.simulator.knobs import draw_knobs
-from harness.simulator.run import drawn_for
-from harness.simulator.simulated_run import SimulatorSettings
-from nemesis.schedule import Schedule
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import BoundsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
+from onethrone.harness.runs import scheduling
+from onethrone.harness.simulator.knobs import draw_knobs
+from onethrone.harness.simulator.run import drawn_for
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.nemesis.schedule import Schedule
 
 PLAN = Plan(name="p", hosts=HostsPlan(lab=3))
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.plan.hosts import HostsPlan
-from harness.plan.schema import NemesisPlan, Plan
-from harness.runs.dry_run import dry_run
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.harness import UsageError
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import NemesisPlan, Plan
+from onethrone.harness.runs.dry_run import dry_run
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 
 
 def test_faults_that_only_some_systems_can_suffer_are_drawn_as_for_the_run_itself() -> None:

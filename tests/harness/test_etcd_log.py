@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from harness.systems.base import Complaint, Ensemble, Place, ProcessStarted, Said, Statement, Unreadable
-from harness.systems.etcd.log import EtcdLog
-from harness.systems.etcd.system import Etcd, EtcdSettings
+from onethrone.harness.systems.base import Complaint, Ensemble, Place, ProcessStarted, Said, Statement, Unreadable
+from onethrone.harness.systems.etcd.log import EtcdLog
+from onethrone.harness.systems.etcd.system import Etcd, EtcdSettings
 
 N1, N2 = "be19309e40994e9a", "8b54340dcad5306"
 

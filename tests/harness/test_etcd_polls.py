@@ -13,11 +13,11 @@ import json
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from checker.history.op import Op, encode
-from checker.verdict import check
-from harness.results.run_op import run_value
-from harness.systems.base import Ensemble, HostTime, Place, Said
-from harness.systems.etcd.system import Etcd, EtcdSettings
+from onethrone.checker.history.op import Op, encode
+from onethrone.checker.verdict import check
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.systems.base import Ensemble, HostTime, Place, Said
+from onethrone.harness.systems.etcd.system import Etcd, EtcdSettings
 
 RECORDED = Path(__file__).with_name("etcd_polls")
 THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid, f"127.203.0.{sid}") for sid in (1, 2, 3)})

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import simulate
-from harness.systems import registry
-from harness.systems.base import Ensemble, EventLines, events_of
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Ensemble, EventLines, events_of
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 
 NAMES = (
     "looking", "elected", "epoch accepted", "vote granted", "established", "synchronizing", "NEWLEADER acknowledged",

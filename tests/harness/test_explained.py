@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import Op
-from harness import HarnessError
-from harness.results import explained
-from harness.simulator import explain, passing_run, turning_point
-from harness.simulator.branching import RunRecipe, continued
-from harness.simulator.clock import SECOND
-from harness.simulator.knobs import Knobs
-from harness.simulator.simulated_run import SimulatedRun
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.checker.history import Op
+from onethrone.harness import HarnessError
+from onethrone.harness.results import explained
+from onethrone.harness.simulator import explain, passing_run, turning_point
+from onethrone.harness.simulator.branching import RunRecipe, continued
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 
 KILL_AT_S = 4.0
 

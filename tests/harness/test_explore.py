@@ -14,16 +14,16 @@ from pathlib import Path
 
 import pytest
 
-from harness import HarnessError
-from harness.cli.onethrone import main
-from harness.explore import ensemble, local, shard
-from harness.explore.ensemble import Due, Ensembles, ExplorationBounds, State, Way
-from harness.explore.local import forget
-from harness.explore.retelling import Retelling
-from harness.explore.search import Exploration
-from node import bugs
-from node.protocol.events import Accepted, Effect, Event
-from node.protocol.server import Server
+from onethrone.harness import HarnessError
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.explore import ensemble, local, shard
+from onethrone.harness.explore.ensemble import Due, Ensembles, ExplorationBounds, State, Way
+from onethrone.harness.explore.local import forget
+from onethrone.harness.explore.retelling import Retelling
+from onethrone.harness.explore.search import Exploration
+from onethrone.node import bugs
+from onethrone.node.protocol.events import Accepted, Effect, Event
+from onethrone.node.protocol.server import Server
 from tests.harness import plain_exploration as plain
 
 TWO = ExplorationBounds(servers=2)
@@ -260,7 +260,7 @@ def test_a_journal_that_cannot_be_written_is_not_blamed_on_the_core(
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("node.agent.journal.Journal.step", full)
+    monkeypatch.setattr("onethrone.node.agent.journal.Journal.step", full)
     assert explore("--bug", "half-quorum", "--results", tmp_path) == 255
     assert "a promise is broken, but its run cannot be kept: No space left" in capsys.readouterr().err
 
@@ -281,7 +281,7 @@ def test_an_exploration_out_of_memory_is_unknown_and_says_how_to_continue(
 def test_an_exploration_stays_within_its_memory(tmp_path: Path) -> None:
     peak_kb = "open('/proc/self/status').read().split('VmHWM:')[1].split()[0]"
     peak = f"import atexit; atexit.register(lambda: print({peak_kb}))"
-    program = [sys.executable, "-c", f"{peak}; from harness.cli import main; main()"]
+    program = [sys.executable, "-c", f"{peak}; from onethrone.harness.cli import main; main()"]
     words = ["explore", "--crashes", "1", "--memory", "100M", "--quiet", "--results", str(tmp_path)]
     ended = subprocess.run([*program, *words], capture_output=True, text=True, timeout=120, check=False)
     assert ended.stdout.startswith("Incomplete: it takes more than --memory 100M"), ended.stderr

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from harness import HarnessError
-from harness.explore.ensemble import Ensembles, ExplorationBounds
-from harness.explore.retelling import Retelling
-from harness.explore.search import Exploration
-from node.config import Config
-from node.protocol.events import Durable, Send
-from node.protocol.leadership import Leading
-from node.protocol.messages import COMMIT, QuorumPacket, Txn
-from node.protocol.server import Server
+from onethrone.harness import HarnessError
+from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
+from onethrone.harness.explore.retelling import Retelling
+from onethrone.harness.explore.search import Exploration
+from onethrone.node.config import Config
+from onethrone.node.protocol.events import Durable, Send
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.messages import COMMIT, QuorumPacket, Txn
+from onethrone.node.protocol.server import Server
 
 TWO = ExplorationBounds(servers=2, epochs=2)
 
@@ -105,5 +105,5 @@ def test_a_write_whose_commit_is_still_to_come_is_not_lost() -> None:
 
 
 def test_nothing_is_read_before_a_tick_has_passed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("harness.explore.retelling.STEPS_MAX", 1)
+    monkeypatch.setattr("onethrone.harness.explore.retelling.STEPS_MAX", 1)
     assert broken(CommitsWithTheNextPing, TWO._replace(writes=1)) == []

@@ -17,12 +17,12 @@ from pathlib import Path
 
 import pytest
 
-from harness.explore import queue, search, workers
-from harness.explore.ensemble import ExplorationBounds
-from harness.explore.retelling import Retelling
-from harness.explore.search import Exploration, Place
-from harness.explore.shard import Shard
-from harness.explore.waiting import NEVER_MS
+from onethrone.harness.explore import queue, search, workers
+from onethrone.harness.explore.ensemble import ExplorationBounds
+from onethrone.harness.explore.retelling import Retelling
+from onethrone.harness.explore.search import Exploration, Place
+from onethrone.harness.explore.shard import Shard
+from onethrone.harness.explore.waiting import NEVER_MS
 from tests.harness import plain_exploration as plain
 from tests.harness.dask_cluster import DEADLINE_S, Cluster
 from tests.harness.test_explore import explore
@@ -71,7 +71,7 @@ def test_no_figure_depends_on_how_many_waits_are_asked_about_at_once(
     alone: tuple[int, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for module in ("search", "shard"):
-        monkeypatch.setattr(f"harness.explore.{module}.ASKED_MAX", 7)
+        monkeypatch.setattr(f"onethrone.harness.explore.{module}.ASKED_MAX", 7)
     assert explored(here(3)) == alone
 
 
@@ -178,7 +178,7 @@ def test_a_full_temporary_folder_is_named(monkeypatch: pytest.MonkeyPatch) -> No
 
 # ---- the command -----------------------------------------------------------------------------------------------------
 
-PROGRAM = "import harness.cli.explore as e, harness.cli as c; e.LINE_EVERY_S = e.GIVE_UP_S = 0; c.main()"
+PROGRAM = "import onethrone.harness.cli.explore as e, harness.cli as c; e.LINE_EVERY_S = e.GIVE_UP_S = 0; c.main()"
 
 
 @contextlib.contextmanager

@@ -17,14 +17,14 @@ from click.testing import CliRunner, Result
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from checker.history import Op, read
-from harness import UsageError
-from harness.cli.export import export
-from harness.export.edn import edn, value
-from harness.export.perfetto import perfetto
-from harness.replay.messages import Exchange, exchange
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
+from onethrone.checker.history import Op, read
+from onethrone.harness import UsageError
+from onethrone.harness.cli.export import export
+from onethrone.harness.export.edn import edn, value
+from onethrone.harness.export.perfetto import perfetto
+from onethrone.harness.replay.messages import Exchange, exchange
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.checker.story import Story, cut, good
 
 HISTORIES = sorted((Path(__file__).parent.parent / "histories").glob("[!m]*.jsonl"))
@@ -417,7 +417,7 @@ def test_a_reader_who_has_seen_enough_is_no_broken_promise(run: Path) -> None:
     command = [
         sys.executable,
         "-c",
-        "from harness.cli import main; raise SystemExit(main())",
+        "from onethrone.harness.cli import main; raise SystemExit(main())",
         "export",
         str(run),
         "--to",

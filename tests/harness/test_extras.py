@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from harness.cli.onethrone import main
-from harness.results.folder import RunFolder
-from harness.runs.run import judge
-from harness.watch.progress import Progress
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.runs.run import judge
 from tests.harness.test_explained import RECIPE
 
 BROKEN = Path(__file__).parents[1] / "histories" / "bad-two-leaders-in-one-epoch.jsonl"
-REPORT, EXPLANATION = "harness.report.page.build", "harness.simulator.explain.explain"
+REPORT, EXPLANATION = "onethrone.harness.report.page.build", "onethrone.harness.simulator.explain.explain"
 ONE = "simulate --schedule RUN"
 
 
@@ -43,7 +43,13 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (f"{ONE} --seeds 3:4 --jobs 1", EXPLANATION, KeyError("x"), 1, "the failure cannot be explained"),
         ("shrink RUN --runs 3 --jobs 1", EXPLANATION, KeyError("x"), 0, "the failure cannot be explained"),
         ("shrink RUN --runs 3 --jobs 1 --no-explain", REPORT, KeyError("x"), 0, "the report cannot be written"),
-        ("shrink RUN --runs 3 --jobs 1 --no-explain", "harness.shrink.run.story", KeyError("x"), 0, "the story"),
+        (
+            "shrink RUN --runs 3 --jobs 1 --no-explain",
+            "onethrone.harness.shrink.run.story",
+            KeyError("x"),
+            0,
+            "the story",
+        ),
         ("explore --bug half-quorum", REPORT, KeyError("x"), 1, "the report cannot be written"),
     ],
 )
@@ -85,7 +91,7 @@ def test_a_run_on_hosts_keeps_its_verdict_without_a_report(
 def test_check_prints_the_verdict_without_its_details(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    fail(monkeypatch, "harness.cli.check.render", KeyError("x"))
+    fail(monkeypatch, "onethrone.harness.cli.check.render", KeyError("x"))
     with pytest.raises(SystemExit, match=r"^1$"):
         main(["check", str(BROKEN)])
     out, err = capsys.readouterr()

@@ -12,23 +12,23 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from checker.history import Op
-from harness import HarnessError, UsageError
-from harness.cli.failover import _asked
-from harness.cli.onethrone import main
-from harness.plan.hosts import HostsPlan
-from harness.plan.schema import Plan, system_of
-from harness.runs.failover import figures, page, ranks, words
-from harness.runs.failover.baseline import Baseline, judge
-from harness.runs.failover.figures import FILE, Failover, FailoverRow
-from harness.runs.failover.measuring import Measurement
-from harness.runs.failover.ranks import greater, least, quantile
-from harness.runs.failover.rounds import Round, rounds_of
-from harness.runs.failover.schedules import run_of
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
-from harness.watch.progress import Progress
+from onethrone.checker.history import Op
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.cli.failover import _asked
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments.failover import figures, page, ranks, words
+from onethrone.harness.experiments.failover.baseline import Baseline, judge
+from onethrone.harness.experiments.failover.figures import FILE, Failover, FailoverRow
+from onethrone.harness.experiments.failover.measuring import Measurement
+from onethrone.harness.experiments.failover.ranks import greater, least, quantile
+from onethrone.harness.experiments.failover.rounds import Round, rounds_of
+from onethrone.harness.experiments.failover.schedules import run_of
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.checker.story import CONVERGENCE_S, Story, cut
 
 # ---- rounds ----------------------------------------------------------------------------------------------------------

@@ -17,25 +17,25 @@ from typing import Any
 import msgspec
 import pytest
 
-from checker.history import Op, ordered, read
-from checker.verdict import Verdict, check
-from checker.vocabulary import RunOp
-from harness.hosts.cluster import Cluster
-from harness.hosts.host_clock import WallClock
-from harness.hosts.injector_client import Injector
-from harness.hosts.ssh.remote import Remote
-from harness.plan.schema import Plan
-from harness.results.recorder import Recorder
-from harness.results.run_op import run_value
-from harness.runs import fleet as fleets
-from harness.runs.fleet import EVENTS, Fleet
-from harness.runs.observer import Observer
-from harness.systems import mixed
-from harness.systems.base import Ensemble, HostTime, Place, ProcessStarted, Said, Statement
-from harness.watch.progress import Progress
-from nemesis.faults import When
-from nemesis.injector.stamps import stamp
-from nemesis.injector.tails import LINE_MAX_BYTES, Tail
+from onethrone.checker.history import Op, ordered, read
+from onethrone.checker.verdict import Verdict, check
+from onethrone.checker.vocabulary import RunOp
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.host_clock import WallClock
+from onethrone.harness.hosts.injector_client import Injector
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.runs import fleet as fleets
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.fleet import EVENTS, Fleet
+from onethrone.harness.systems import mixed
+from onethrone.harness.systems.base import Ensemble, HostTime, Place, ProcessStarted, Said, Statement
+from onethrone.nemesis.faults import When
+from onethrone.nemesis.injector.stamps import stamp
+from onethrone.nemesis.injector.tails import LINE_MAX_BYTES, Tail
 
 HOSTS = ("n1", "n2", "n3")
 
@@ -55,7 +55,7 @@ class Heard:
         cluster = Cluster(
             {host: Remote(host) for host in HOSTS}, {}, {host: {} for host in HOSTS}, dict.fromkeys(HOSTS, "")
         )
-        observer = Observer(self.record, HOSTS, (), Progress(quiet=True))
+        observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         self.fleet = Fleet(Plan(), cluster, made, "/d", msgspec.convert(value, RunOp), observer)
         self.tails = {host: Tail(EVENTS, str(folder / host), 0) for host in HOSTS}
         for host in HOSTS:

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from harness.campaign import report
-from harness.cli.onethrone import main
-from harness.serve import pages
-from harness.serve.catalogue import Catalogue, Query
-from harness.serve.tree import Tree
+from onethrone.harness.campaign import report
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.serve import pages
+from onethrone.harness.serve.catalogue import Catalogue, Query
+from onethrone.harness.serve.tree import Tree
 from tests.fuzz.box import HERE, STARTED, Corpus
 from tests.fuzz.prepared import prepared
 from tests.fuzz.saved import MEASURED, SUM

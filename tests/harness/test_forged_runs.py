@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from harness import UsageError
-from harness.cli.export import export
-from harness.cli.simulate import simulate_command
-from harness.replay.messages import exchange
-from harness.replay.run import replay_run
-from harness.simulator.source_run import broken_in
-from node.agent.journal import digest
+from onethrone.harness import UsageError
+from onethrone.harness.cli.export import export
+from onethrone.harness.cli.simulate import simulate_command
+from onethrone.harness.replay.messages import exchange
+from onethrone.harness.replay.run import replay_run
+from onethrone.harness.simulator.source_run import broken_in
+from onethrone.node.agent.journal import digest
 from tests.harness.test_replay import command, lines, rewrite
 
 

@@ -14,17 +14,17 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import Op
-from harness.simulator import marks, sweep
-from harness.simulator.branching import RunRecipe
-from harness.simulator.catalogue import planted
-from harness.simulator.guided import mutation, search
-from harness.simulator.guided.corpus import KEPT, Corpus
-from harness.simulator.guided.mutation import Course, Departure
-from harness.simulator.guided.trace import Instant, Trace
-from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from harness.simulator.sweep import Batch, Sweep, SweepSpec, SweepTally, run_batch
-from nemesis import schedule as schedules
+from onethrone.checker.history import Op
+from onethrone.harness.simulator import marks, sweep
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.catalogue import planted
+from onethrone.harness.simulator.guided import mutation, search
+from onethrone.harness.simulator.guided.corpus import KEPT, Corpus
+from onethrone.harness.simulator.guided.mutation import Course, Departure
+from onethrone.harness.simulator.guided.trace import Instant, Trace
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.sweep import Batch, Sweep, SweepSpec, SweepTally, run_batch
+from onethrone.nemesis import schedule as schedules
 from tests.harness.test_simulator_command import simulate
 
 THREE = RunRecipe(0, servers=3)

@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from checker.history import read
-from checker.verdict import check
-from harness.campaign import coverage
-from harness.cli.export import export
-from harness.export.perfetto import SERVERS, perfetto
-from harness.report.build import build
-from harness.runs.failover.rounds import rounds_of
-from harness.shrink.narrative import story
-from harness.watch.scene import Scene
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.campaign import coverage
+from onethrone.harness.cli.export import export
+from onethrone.harness.experiments.failover.rounds import rounds_of
+from onethrone.harness.export.perfetto import SERVERS, perfetto
+from onethrone.harness.report.build import build
+from onethrone.harness.report.narrative import story
+from onethrone.harness.watch.scene import Scene
 from tests.checker.random_histories import random_history
 from tests.checker.test_groups import HOSTS
 from tests.harness.test_report_groups import led, together

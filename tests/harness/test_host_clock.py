@@ -6,8 +6,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from harness import HarnessError
-from harness.hosts.host_clock import STOOD_STILL_NS, HostClock, Standstill, TimeUnknown, WallClock
+from onethrone.harness import HarnessError
+from onethrone.harness.hosts.host_clock import STOOD_STILL_NS, HostClock, Standstill, TimeUnknown, WallClock
 
 MS = 1_000_000
 S = 1000 * MS

@@ -12,13 +12,13 @@ from typing import IO
 
 import pytest
 
-from checker.history import History, Op, encode, read
-from harness.results import files
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
+from onethrone.checker.history import History, Op, encode, read
+from onethrone.harness.common import files
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.checker.story import good
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 MEMORY_BYTES = 4 << 30
 """Address space of a command; what reads /dev/zero takes more within seconds."""
 

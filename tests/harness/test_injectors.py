@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from harness import DeadlinePassed, HostError
-from harness.hosts.injector_client import Answer, Injector, Line
-from harness.hosts.injectors import Injectors
-from harness.hosts.ssh.remote import Remote
-from nemesis.injector.stamps import stamp
+from onethrone.harness import DeadlinePassed, HostError
+from onethrone.harness.hosts.injector_client import Answer, Injector, Line
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.nemesis.injector.stamps import stamp
 from tests.harness.deadlines import returns_within
 
 MS = 1_000_000

@@ -19,14 +19,21 @@ BEGIN = """if True:
                 os.kill(os.getpid(), signal.SIGINT)
     here = Here()
     sys.meta_path.insert(0, here)
-    from harness.cli import main
+    from onethrone.harness.cli import main
     main()
 """
 """Interrupts itself at the import of a module."""
 
 
 @pytest.mark.parametrize(
-    "module", ["harness.cli.onethrone", "click", "harness.cli.options", "harness.cli.simulate", "nemesis.schedule"]
+    "module",
+    [
+        "onethrone.harness.cli.onethrone",
+        "click",
+        "onethrone.harness.cli.options",
+        "onethrone.harness.cli.simulate",
+        "nemesis.schedule",
+    ],
 )
 def test_ctrl_c_while_modules_are_loaded_prints_no_traceback(tmp_path: Path, module: str) -> None:
     words = ["simulate", "--seeds", "0:1000", "--results", str(tmp_path)]
@@ -41,7 +48,7 @@ def test_ctrl_c_while_modules_are_loaded_prints_no_traceback(tmp_path: Path, mod
 
 def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_tell_nothing(tmp_path: Path) -> None:
     hold = """if True:
-        import harness.simulator.sweep as sweep
+        import onethrone.harness.simulator.sweep as sweep
         def hold(*waited, **how):  # the batches are handed out, and each would take minutes
             if sweep.wait is hold:
                 print("waiting", file=sys.stderr, flush=True)
@@ -49,7 +56,7 @@ def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_
             return wait(*waited, **how)
         import sys
         wait, sweep.wait = sweep.wait, hold
-        from harness.cli import main
+        from onethrone.harness.cli import main
         main()
     """
     words = ["simulate", "--seeds", "0:1000", "--time-limit", "86400", "--jobs", "4", "--results", str(tmp_path)]
@@ -68,15 +75,15 @@ def test_many_seeds_that_are_interrupted_before_the_first_batch_end_at_once_and_
 def test_the_search_for_all_bugs_ends_at_once_when_it_is_interrupted(tmp_path: Path) -> None:
     hold = """if True:
         import sys
-        import harness.simulator.catalogue as catalogue
-        from harness.runs import signals
+        import onethrone.harness.simulator.catalogue as catalogue
+        from onethrone.harness.runs import signals
         completed = signals.completed
         def hold(futures):  # the only worker is at a bug that it does not find
             print("waiting", file=sys.stderr, flush=True)
             yield from completed(futures)
         signals.completed = hold
         catalogue.bugs.names = lambda: ["stale-promises-counted"]
-        from harness.cli import main
+        from onethrone.harness.cli import main
         main()
     """
     words = ["simulate", "--bug", "all", "--seeds", "0:1000000", "--jobs", "1"]
@@ -100,7 +107,7 @@ def test_an_error_is_json_too_where_json_is_asked_for(tmp_path: Path) -> None:
         ["simulate", "--json", "--schedule"],
     ):
         ended = subprocess.run(
-            [sys.executable, "-c", "from harness.cli import main; main()", *words, str(tmp_path / "none")],
+            [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *words, str(tmp_path / "none")],
             capture_output=True, text=True, check=False, timeout=60,
         )  # fmt: skip
         assert ended.returncode == 254

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from harness.workloads.base import Failed, Unknown
-from harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
+from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
 
 
 @contextmanager

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from checker.history import Op, Ordered
-from harness.runs.line_order import LineOrder
+from onethrone.checker.history import Op, Ordered
+from onethrone.harness.runs.line_order import LineOrder
 
 MS = 1_000_000
 

@@ -7,11 +7,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from checker.verdict import check
-from harness.replay.run import replay_run
-from harness.shrink import case_file
-from harness.simulator.simulated_run import SimulatedRun
-from nemesis.faults import Fault
+from onethrone.checker.verdict import check
+from onethrone.harness.replay.run import replay_run
+from onethrone.harness.shrink import case_file
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.nemesis.faults import Fault
 
 CASE = case_file.load(Path(__file__).parents[1] / "bugs" / "log-not-synced.json")
 ALL_LIE = Fault("lie", "disk-lying", 4.0, 5.0, "all")

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.cli.onethrone import main
-from harness.report.markdown import fenced, text
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.report.markdown import fenced, text
 from tests.harness.nights import broke, night
 
 HISTORIES = Path(__file__).parents[1] / "histories"

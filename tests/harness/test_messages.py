@@ -10,17 +10,17 @@ from typing import Any
 
 import pytest
 
-from harness import UsageError
-from harness.replay import messages
-from harness.replay.messages import Exchange, Message, exchange
-from harness.simulator.ground import Pipe
-from harness.simulator.network import Network
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
-from harness.simulator.world import World
-from node.agent.journal import Journal
-from node.protocol import describe
-from node.protocol.events import Received, Send
+from onethrone.harness import UsageError
+from onethrone.harness.replay import messages
+from onethrone.harness.replay.messages import Exchange, Message, exchange
+from onethrone.harness.simulator.ground import Pipe
+from onethrone.harness.simulator.network import Network
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.simulator.world import World
+from onethrone.node.agent.journal import Journal
+from onethrone.node.protocol import describe
+from onethrone.node.protocol.events import Received, Send
 
 Truth = Counter[tuple[str, int, str, int, str]]
 """Sender, line of its journal, receiver, line of its journal, and what was said."""
@@ -114,7 +114,7 @@ def test_every_dial_that_failed_is_found_and_no_other(run: Path, found: Exchange
 
 
 def moments_of(run: Path, host: str) -> Any:
-    from harness.replay.server import JOURNAL, moments
+    from onethrone.harness.replay.server import JOURNAL, moments
 
     return moments(run / host / JOURNAL)
 

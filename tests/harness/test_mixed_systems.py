@@ -9,20 +9,20 @@ from typing import Any
 
 import pytest
 
-from checker import systems as named
-from checker.verdict import check
-from harness import UsageError
-from harness.cli import systems as option
-from harness.cli.onethrone import main
-from harness.plan import checks
-from harness.plan.file import load
-from harness.plan.schema import HostsPlan, Plan, system_name, system_of
-from harness.results.run_op import run_value
-from harness.systems import mixed, registry
-from harness.systems.base import Claim, Ensemble, Place, Profile, ServerPort, events_of
-from harness.systems.onethrone import Onethrone
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from harness.systems.zookeeper.system import ZooKeeper
+from onethrone.checker import systems as named
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.cli import systems as option
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.systems import mixed, registry
+from onethrone.harness.systems.base import Claim, Ensemble, Place, Profile, ServerPort, events_of
+from onethrone.harness.systems.onethrone import Onethrone
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper.system import ZooKeeper
 
 THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in (1, 2, 3)})
 HISTORIES = Path(__file__).parents[1] / "histories"

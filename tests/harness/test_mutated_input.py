@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from harness.cli import onethrone
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
-from node.agent.agent import Agent, EventsFile
-from node.agent.storage import Storage, StorageError
-from node.config import Config, Member
-from node.protocol.events import StoreSnapshot
-from node.protocol.server import Server
+from onethrone.harness.cli import onethrone
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.node.agent.agent import Agent, EventsFile
+from onethrone.node.agent.storage import Storage, StorageError
+from onethrone.node.config import Config, Member
+from onethrone.node.protocol.events import StoreSnapshot
+from onethrone.node.protocol.server import Server
 
 DEEP = b"[" * 100_000
 NOT_UTF_8 = b'{"a": "\xff"}\n'

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from checker.reported_errors import in_words
-from harness import UsageError
-from harness.systems import pypi, registry
-from harness.systems.base import (
+from onethrone.checker.reported_errors import in_words
+from onethrone.harness import UsageError
+from onethrone.harness.systems import pypi, registry
+from onethrone.harness.systems.base import (
     Complaint,
     Ensemble,
     GrantedEpoch,
@@ -30,10 +30,10 @@ from harness.systems.base import (
     Stored,
     Unreadable,
 )
-from harness.systems.nats import release, tap
-from harness.systems.nats.log import NatsLog
-from harness.systems.nats.system import Nats, NatsSettings, host_modules
-from harness.systems.nats.vote_files import VoteFiles
+from onethrone.harness.systems.nats import release, tap
+from onethrone.harness.systems.nats.log import NatsLog
+from onethrone.harness.systems.nats.system import Nats, NatsSettings, host_modules
+from onethrone.harness.systems.nats.vote_files import VoteFiles
 
 N1, N2, N3 = "fjFyEjc1", "44jzkV9D", "BXScrY9i"
 SIDS = {N1: 1, N2: 2, N3: 3}
@@ -250,7 +250,7 @@ def test_what_hosts_run_is_fit_for_an_old_python_and_says_what_failed(tmp_path: 
     for path, content in host_modules().items():
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_bytes(content)
-    command = [old, "-m", "harness.systems.nats.on_host", "127.0.0.1:1", "step-down"]
+    command = [old, "-m", "onethrone.harness.systems.nats.on_host", "127.0.0.1:1", "step-down"]
     ended = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert ended.returncode == 1
     assert ended.stdout.startswith("ConnectionRefusedError: ")

@@ -7,17 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.campaign import plan as campaigns
-from harness.cli import failover, systems
-from harness.cli.onethrone import main
-from harness.plan import checks
-from harness.plan.file import load
-from harness.plan.schema import HostsPlan, Plan, system_name, system_of
-from harness.systems import notation
-from harness.systems.base import Prepared, WatchedDisk
-from harness.systems.nats import release
-from harness.systems.notation import SystemSpec
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.cli import failover, systems
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
+from onethrone.harness.systems import notation
+from onethrone.harness.systems.base import Prepared, WatchedDisk
+from onethrone.harness.systems.nats import release
+from onethrone.harness.systems.notation import SystemSpec
 
 LAB = Plan(hosts=HostsPlan(make="lab:3"))
 

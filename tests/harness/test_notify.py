@@ -14,12 +14,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness import UsageError
-from harness.campaign import notifier, webhook
-from harness.campaign.ledger import Books
-from harness.campaign.notifier import Notifier
-from harness.campaign.plan import CampaignPlan, Notify
-from harness.campaign.webhook import send, url_of
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import notifier, webhook
+from onethrone.harness.campaign.ledger import Books
+from onethrone.harness.campaign.notifier import Notifier
+from onethrone.harness.campaign.plan import CampaignPlan, Notify
+from onethrone.harness.campaign.webhook import send, url_of
 from tests.harness.campaigns import until
 from tests.harness.nights import PLAN_OF_ONE, broke, night
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from checker.history import read
-from harness.results.recorder import Recorder
-from harness.runs.observer import Observer
-from harness.watch.progress import Progress
+from onethrone.checker.history import read
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def test_what_a_server_is_by_its_last_report_is_told_in_words(
     reports: list[tuple[str, dict[str, Any]]], says: str, tmp_path: Path
 ) -> None:
     record = Recorder(tmp_path / "history.jsonl")
-    observer = Observer(record, ["n1"], [], Progress(quiet=True))
+    observer = ClusterMonitor(record, ["n1"], [], Progress(quiet=True))
     for f, value in reports:
         observer.report("n1", f, value, controller_ns=0, host_time=0, error_ns=0)
     assert observer.situation(["n1"]) == says
@@ -59,7 +59,7 @@ def test_a_follower_follows_whom_it_may_as_far_as_it_says(
     follower: dict[str, Any], converged: bool, tmp_path: Path
 ) -> None:
     record = Recorder(tmp_path / "history.jsonl")
-    observer = Observer(record, ["n1", "n2"], [], Progress(quiet=True))
+    observer = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
     leader = {"role": "LEADING", "leader": 1, "epoch": 4, "established": True}
     for host, state in (("n1", leader), ("n2", follower)):
         observer.report(host, "state", state, controller_ns=0)
@@ -71,7 +71,7 @@ def test_of_servers_that_lead_as_many_groups_the_one_that_leads_the_newest_is_th
     """So a fault on the leader hits that of the clients' group, and not that of the group of all servers."""
     record = Recorder(tmp_path / "history.jsonl")
     hosts = ["n1", "n2", "n3"]
-    observer = Observer(record, hosts, [], Progress(quiet=True))
+    observer = ClusterMonitor(record, hosts, [], Progress(quiet=True))
     for group, leader in (("all", "n3"), ("clients", "n1")):
         observer.group(group, hosts)
         observer.report(leader, "started", {}, controller_ns=record.origin_ns)
@@ -84,7 +84,7 @@ def test_of_servers_that_lead_as_many_groups_the_one_that_leads_the_newest_is_th
 
 def test_a_group_of_which_a_member_has_said_nothing_is_named(tmp_path: Path) -> None:
     record = Recorder(tmp_path / "history.jsonl")
-    observer = Observer(record, ["n1", "n2"], [], Progress(quiet=True))
+    observer = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
     observer.report("n1", "started", {}, controller_ns=record.origin_ns)
     for group, members in (("q1", ["n2"]), ("q2", ["n1", "n2"]), ("q3", ["n1", "n2"])):
         observer.group(group, members)
@@ -96,7 +96,7 @@ def test_a_group_of_which_a_member_has_said_nothing_is_named(tmp_path: Path) -> 
 def test_what_a_host_reports_after_the_end_is_left_out(tmp_path: Path) -> None:
     """An op after `end` would make the history malformed: a starved host may recover as late as that."""
     record = Recorder(tmp_path / "history.jsonl")
-    observer = Observer(record, ["n1"], [], Progress(quiet=True))
+    observer = ClusterMonitor(record, ["n1"], [], Progress(quiet=True))
     observer.report("n1", "starved", {}, controller_ns=record.origin_ns)
     record.note("controller", "info", "end", {})
     observer.report("n1", "recovered", {}, controller_ns=record.origin_ns)
@@ -107,7 +107,7 @@ def test_what_a_host_reports_after_the_end_is_left_out(tmp_path: Path) -> None:
 def test_servers_have_ended_when_none_runs_any_more(tmp_path: Path) -> None:
     """Then nobody waits for their first leader."""
     record = Recorder(tmp_path / "history.jsonl")
-    observer = Observer(record, ["n1", "n2"], [], Progress(quiet=True))
+    observer = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
     found = []
     for host, f in (("n1", "started"), ("n1", "stopped"), ("n2", "stopped"), ("n1", "started"), ("n2", "started")):
         observer.report(host, f, {}, controller_ns=0, host_time=0, error_ns=0)

@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness.campaign.signature import Signature
-from harness.shrink import case_file, shrink
-from harness.simulator.source_run import given
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.shrink import case_file, shrink
+from onethrone.harness.simulator.source_run import given
 
 CASES = Path(__file__).parents[1] / "bugs"
 

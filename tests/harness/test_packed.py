@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.cli.onethrone import main
-from harness.results import packed
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.results import packed
 
 HISTORY = Path(__file__).parents[1] / "histories" / "bad-deaf-leader-stays.jsonl"
 

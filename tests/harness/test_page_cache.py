@@ -7,13 +7,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness.replay.run import replay_run
-from harness.shrink import case_file
-from harness.simulator.clock import SECOND
-from harness.simulator.page_cache import WRITEBACK_S, PageCache
-from node import bugs
-from node.agent.storage import UNSYNCED_DIRECTORY, UNSYNCED_EPOCHS, UNSYNCED_LOG
-from node.protocol.events import AppendTxns, StoreEpoch, TruncateLog
+from onethrone.harness.replay.run import replay_run
+from onethrone.harness.shrink import case_file
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.page_cache import WRITEBACK_S, PageCache
+from onethrone.node import bugs
+from onethrone.node.agent.storage import UNSYNCED_DIRECTORY, UNSYNCED_EPOCHS, UNSYNCED_LOG
+from onethrone.node.protocol.events import AppendTxns, StoreEpoch, TruncateLog
 from tests.node.test_storage import txn
 
 CASES = Path(__file__).parents[1] / "bugs"

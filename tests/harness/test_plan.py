@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness import UsageError
-from harness.plan import checks, toml
-from harness.plan import schema as plans
-from harness.plan.file import load
-from harness.plan.lines import Problem, line_of
-from harness.systems.zookeeper.release import ReleaseSettings
-from harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness import UsageError
+from onethrone.harness.common.problems import Problem, line_of
+from onethrone.harness.plan import checks, toml
+from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan.file import load
+from onethrone.harness.systems.zookeeper.release import ReleaseSettings
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
 TOY = "tests.toys.claimant:Claimant"
 

@@ -7,15 +7,15 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from checker.verdict import Verdict, check
-from harness import UsageError
-from harness.plan.hosts import HostsPlan
-from harness.plan.schema import NemesisPlan, Plan
-from harness.runs.failover.rounds import Outcome, Round
-from harness.runs.preflight import COLD_START, FAULTS, answer, prepare, table
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
-from nemesis import schedule as schedules
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness import UsageError
+from onethrone.harness.experiments.failover.rounds import Outcome, Round
+from onethrone.harness.experiments.preflight import COLD_START, FAULTS, answer, prepare, table
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import NemesisPlan, Plan
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.nemesis import schedule as schedules
 
 HISTORIES = Path(__file__).parents[1] / "histories"
 PLAN = Plan(name="p", hosts=HostsPlan(lab=3))

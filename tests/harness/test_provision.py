@@ -15,14 +15,14 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.hosts.cluster import cluster
-from harness.hosts.provision import images, registry
-from harness.hosts.provision.base import HOSTS_MAX, HostSpec
-from harness.hosts.ssh.remote import Remote
-from harness.plan.hosts import HostsPlan, host_spec, names_of, on_hosts
-from harness.plan.schema import Plan
-from harness.watch.progress import Progress
+from onethrone.harness import UsageError
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.provision import images, registry
+from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.plan.hosts import HostsPlan, host_spec, names_of, on_hosts
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.runs.cluster import cluster
 
 ROOT = Path(__file__).resolve().parents[2]
 DEADLINE_S = 120
@@ -53,7 +53,7 @@ def toy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 def onethrone(*words: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-c", "from harness.cli import main; main()", *map(str, words)],
+        [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *map(str, words)],
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,
@@ -261,7 +261,7 @@ def alive(pid: int) -> bool:
 
 def test_a_module_path_without_packages_still_knows_ours() -> None:
     """A checkout that is not installed has no entry points at all."""
-    program = "from harness.hosts.provision import registry; print(registry.schemes())"
+    program = "from onethrone.harness.hosts.provision import registry; print(registry.schemes())"
     done = subprocess.run(
         ["/usr/bin/env", "python3", "-S", "-c", program],
         capture_output=True, text=True, timeout=DEADLINE_S, check=True, env=os.environ | {"PYTHONPATH": str(ROOT)},

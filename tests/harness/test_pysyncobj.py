@@ -15,15 +15,15 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.plan import checks
-from harness.plan.schema import HostsPlan, Plan
-from harness.systems import pypi
-from harness.systems.base import Complaint, GrantedEpoch, ProcessStarted, Said, Statement, Stored, Unreadable
-from harness.systems.pysyncobj import journal_meta, release
-from harness.systems.pysyncobj.events import PySyncObjEvents
-from harness.systems.pysyncobj.system import PySyncObjSettings
-from harness.workloads.json_lines import JsonLinesClients
+from onethrone.harness import UsageError
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.systems import pypi
+from onethrone.harness.systems.base import Complaint, GrantedEpoch, ProcessStarted, Said, Statement, Stored, Unreadable
+from onethrone.harness.systems.pysyncobj import journal_meta, release
+from onethrone.harness.systems.pysyncobj.events import PySyncObjEvents
+from onethrone.harness.systems.pysyncobj.system import PySyncObjSettings
+from onethrone.harness.workloads.json_lines import JsonLinesClients
 from tests.addresses import network
 
 N1, N2 = "10.0.0.1:4321", "10.0.0.2:4321"

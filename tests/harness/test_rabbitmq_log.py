@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.systems.base import Complaint, GrantedEpoch, GroupMade, ProcessStarted, Said, Statement
+from onethrone.harness.systems.base import Complaint, GrantedEpoch, GroupMade, ProcessStarted, Said, Statement
 from onethrone_rabbitmq.log import RabbitLog
 
 N1, N2, N3 = (f"rabbit@10.42.0.{number}" for number in (1, 2, 3))

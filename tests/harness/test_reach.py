@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.hosts import reach
-from harness.hosts.ssh.remote import Remote
-from harness.systems.base import ServerPort
+from onethrone.harness.hosts import reach
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.systems.base import ServerPort
 
 
 def test_a_config_that_vanished_is_a_problem_of_its_hosts_and_ends_no_run(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from harness.hosts import reach_on_host
+from onethrone.harness.hosts import reach_on_host
 from tests.addresses import network
 
 PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]

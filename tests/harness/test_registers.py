@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from checker.history import Writer, read
-from harness import UsageError
-from harness.workloads.base import Connect
-from harness.workloads.registers import Workload
+from onethrone.checker.history import Writer, read
+from onethrone.harness import UsageError
+from onethrone.harness.workloads.base import Connect
+from onethrone.harness.workloads.registers import Workload
 
 
 class Kept:

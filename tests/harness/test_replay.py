@@ -14,15 +14,15 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from checker.history import Writer
-from harness import UsageError
-from harness.cli.replay import replay
-from harness.replay.messages import exchange
-from harness.replay.run import replay_run
-from harness.replay.server import Times
-from harness.replay.walk import Bound
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from harness.workloads.base import ClientError
+from onethrone.checker.history import Writer
+from onethrone.harness import UsageError
+from onethrone.harness.cli.replay import replay
+from onethrone.harness.replay.messages import exchange
+from onethrone.harness.replay.run import replay_run
+from onethrone.harness.replay.server import Times
+from onethrone.harness.replay.walk import Bound
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.workloads.base import ClientError
 from tests.ensembles import Servers
 
 SETTINGS = ZooKeeperSettings(

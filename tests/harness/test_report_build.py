@@ -12,22 +12,22 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from checker.availability import Availability
-from checker.conversion import typed
-from checker.history import ordered, read
-from checker.promises.convergence import bound_ns
-from checker.verdict import check
-from checker.vocabulary import EnsembleSettings, RunOp
-from harness.replay.messages import Exchange, Refusal
-from harness.report import exchanged, ops
-from harness.report.broken import FORMULA_0_1
-from harness.report.build import ROWS_MAX, build
-from harness.report.clients import ClientRows
-from harness.report.columns import column
-from harness.report.page import render, write_report
-from harness.simulator.run import simulate
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.checker.availability import Availability
+from onethrone.checker.conversion import typed
+from onethrone.checker.history import ordered, read
+from onethrone.checker.promises.convergence import bound_ns
+from onethrone.checker.verdict import check
+from onethrone.checker.vocabulary import EnsembleSettings, RunOp
+from onethrone.harness.replay.messages import Exchange, Refusal
+from onethrone.harness.report import exchanged, ops
+from onethrone.harness.report.broken import FORMULA_0_1
+from onethrone.harness.report.build import ROWS_MAX, build
+from onethrone.harness.report.clients import ClientRows
+from onethrone.harness.report.columns import column
+from onethrone.harness.report.page import render, write_report
+from onethrone.harness.simulator.run import simulate
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 from tests.browser.stories import MS, S, Story, a_minute, an_hour
 
 HISTORIES = sorted((Path(__file__).parent.parent / "histories").glob("[!m]*.jsonl"))  # not the malformed ones

@@ -5,16 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from checker.history import Op
-from checker.names import LIVENESS, SAFETY
-from harness.report.broken import MEANS
-from harness.report.build import build
-from harness.report.causes import Causes
-from harness.report.columns import Strings
-from harness.report.faults import FaultRow
-from harness.report.lanes import Lane
-from harness.report.times import clock
-from harness.simulator.run import simulate
+from onethrone.checker.history import Op
+from onethrone.checker.names import LIVENESS, SAFETY
+from onethrone.harness.report.broken import MEANS
+from onethrone.harness.report.build import build
+from onethrone.harness.report.causes import Causes
+from onethrone.harness.report.columns import Strings
+from onethrone.harness.report.faults import FaultRow
+from onethrone.harness.report.lanes import Lane
+from onethrone.harness.report.times import clock
+from onethrone.harness.simulator.run import simulate
 from tests.checker.story import Story, cut
 
 

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from checker.verdict import check
-from harness.report import write_report
-from harness.report.page import scripts
-from harness.results import version
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
+from onethrone.checker.verdict import check
+from onethrone.harness.report import write_report
+from onethrone.harness.report.page import scripts
+from onethrone.harness.results import version
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.harness.outputs import letters, texts
 
 HISTORIES = Path(__file__).parent.parent / "histories"
@@ -25,7 +25,7 @@ HISTORIES = Path(__file__).parent.parent / "histories"
 
 def onethrone(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-c", "from harness.cli import main; main()", *map(str, arguments)],
+        [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *map(str, arguments)],
         capture_output=True,
         text=True,
         timeout=60,
@@ -101,7 +101,7 @@ def test_the_page_asks_for_nothing_and_lets_only_its_own_blocks_run(run: Path) -
 
 @pytest.mark.parametrize("name", [*scripts(), "report.css", "board.css"])
 def test_the_blocks_that_are_put_in_as_they_are_hold_no_closing_tag(name: str) -> None:
-    assert "</" not in (resources.files("harness.report") / "static" / name).read_text()
+    assert "</" not in (resources.files("onethrone.harness.report") / "static" / name).read_text()
 
 
 def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path: Path) -> None:

@@ -7,11 +7,11 @@ from typing import Any
 
 from click.testing import CliRunner
 
-from checker.verdict import check
-from harness.cli.report import report
-from harness.report.build import build
-from harness.report.groups import BARS_MAX, ELECTIONS_MAX, GROUPS_MAX
-from harness.report.page import render
+from onethrone.checker.verdict import check
+from onethrone.harness.cli.report import report
+from onethrone.harness.report.build import build
+from onethrone.harness.report.groups import BARS_MAX, ELECTIONS_MAX, GROUPS_MAX
+from onethrone.harness.report.page import render
 from tests.checker.story import Story, cut, good
 from tests.checker.test_groups import HOSTS, told_of
 

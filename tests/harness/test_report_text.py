@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from checker.history import Op
-from harness.report.build import _summary, build
-from harness.report.columns import Strings, stat, visible
-from harness.report.page import render
-from harness.report.times import clock, lasting
-from harness.shrink.narrative import in_words
+from onethrone.checker.history import Op
+from onethrone.harness.report.build import _summary, build
+from onethrone.harness.report.columns import Strings, stat, visible
+from onethrone.harness.report.narrative import in_words
+from onethrone.harness.report.page import render
+from onethrone.harness.report.times import clock, lasting
 from tests.browser.stories import MS, S
 from tests.checker.story import Story, cut
 

@@ -11,17 +11,17 @@ from typing import Any
 import click
 import pytest
 
-from checker.verdict import check
-from harness import UsageError
-from harness.cli import run
-from harness.cli.onethrone import main, onethrone
-from harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
-from harness.results.folder import RunFolder
-from harness.runs import run as runs
-from harness.runs import scheduling
-from harness.watch.progress import Progress
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.cli import run
+from onethrone.harness.cli.onethrone import main, onethrone
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.runs import run as runs
+from onethrone.harness.runs import scheduling
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 from tests.checker.story import good
 
 

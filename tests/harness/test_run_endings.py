@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from checker.names import ORDER
-from checker.verdict import check
-from harness import HarnessError, UsageError
-from harness.runs import run as runs
+from onethrone.checker.names import ORDER
+from onethrone.checker.verdict import check
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.runs import run as runs
 from tests.checker.story import Story, good
 from tests.harness.outputs import VALID, command, facts, pages_say
 

@@ -8,15 +8,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from checker.promises import convergence, stepping_down
-from checker.vocabulary import RunOp
-from harness import UsageError
-from harness.results.run_op import run_value
-from harness.systems import mixed
-from harness.systems.base import Claim, Ensemble, Place, Profile
-from harness.systems.onethrone import Onethrone
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from harness.systems.zookeeper.system import ZooKeeper
+from onethrone.checker.promises import convergence, stepping_down
+from onethrone.checker.vocabulary import RunOp
+from onethrone.harness import UsageError
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.systems import mixed
+from onethrone.harness.systems.base import Claim, Ensemble, Place, Profile
+from onethrone.harness.systems.onethrone import Onethrone
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper.system import ZooKeeper
 
 THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid) for sid in (1, 2, 3)})
 

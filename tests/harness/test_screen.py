@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from harness.watch.follow import Follower
-from harness.watch.screen import frame
+from onethrone.harness.watch.follow import Follower
+from onethrone.harness.watch.screen import frame
 from tests.terminal import Terminal
 
 RUN = {
@@ -31,8 +31,8 @@ RUN = {
 RUNNER = """
 import os, sys, threading
 from pathlib import Path
-from harness.watch.progress import LogFile, Progress
-from harness.watch import screen
+from onethrone.harness.common.progress import LogFile, Progress
+from onethrone.harness.watch import screen
 screen.PATIENCE_S = 60
 drawing, draw = threading.Lock(), screen.Screen._draw
 def draw_unless_held(self):

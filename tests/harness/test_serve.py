@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from harness.serve.server import ResultsServer
+from onethrone.harness.serve.server import ResultsServer
 from tests.harness.serving import HISTORIES, LATER, get, put_run, results, server, until
 
 __all__ = ["results", "server"]
@@ -179,7 +179,7 @@ def test_a_history_of_garbage_is_counted_and_looked_at_all_the_same(server: Resu
 
 # ---- the command ---------------------------------------------------------------------------------------------------
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()", "serve"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "serve"]
 
 
 def test_ctrl_c_ends_it_cleanly_and_a_port_in_use_is_an_error_that_says_so(results: Path) -> None:

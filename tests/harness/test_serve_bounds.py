@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.serve import server as server_module
-from harness.serve.server import ResultsServer, _client
+from onethrone.harness.serve import server as server_module
+from onethrone.harness.serve.server import ResultsServer, _client
 from tests.harness.serving import get, raw, until
 
 GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n"

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import msgspec
 
-from harness.campaign.coverage import Coverage, Lengths
-from harness.campaign.report import write
-from harness.runs.bisect.bisection import Bisection, Outcome, ReleaseRun, TriedRelease
-from harness.serve.server import serving
+from onethrone.harness.campaign.coverage import Coverage, Lengths
+from onethrone.harness.campaign.report import write
+from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, ReleaseRun, TriedRelease
+from onethrone.harness.serve.server import serving
 from tests.harness.nights import broke, night
 from tests.harness.serving import get
 from tests.harness.test_failover import measured, row

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from harness.serve import catalogue
-from harness.serve.catalogue import Catalogue
-from harness.serve.server import ResultsServer, serving
-from harness.serve.tree import NotThere, Tree
+from onethrone.harness.serve import catalogue
+from onethrone.harness.serve.catalogue import Catalogue
+from onethrone.harness.serve.server import ResultsServer, serving
+from onethrone.harness.serve.tree import NotThere, Tree
 from tests.harness.serving import HISTORIES, SECRET, get, put_run, raw, results, server, until
 
 __all__ = ["results", "server"]
@@ -149,8 +149,8 @@ def test_a_client_that_sends_a_byte_now_and_then_is_cut_off(server: ResultsServe
 def test_a_client_that_takes_nothing_of_a_large_file_is_cut_off(
     server: ResultsServer, results: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("harness.serve.server.ANSWER_S", 0.5)
-    monkeypatch.setattr("harness.serve.server.SLOWEST_BYTES_PER_S", 1 << 30)
+    monkeypatch.setattr("onethrone.harness.serve.server.ANSWER_S", 0.5)
+    monkeypatch.setattr("onethrone.harness.serve.server.SLOWEST_BYTES_PER_S", 1 << 30)
     with (results / "large.log").open("wb") as file:
         file.truncate(64 << 20)
     with socket.create_connection(("127.0.0.1", server.server_port), timeout=20) as idle:

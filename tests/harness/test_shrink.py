@@ -13,25 +13,25 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import Op
-from checker.names import CODES
-from checker.verdict import check
-from harness import UsageError
-from harness.campaign import follow
-from harness.campaign.journal import Job
-from harness.campaign.plan import SIMULATOR
-from harness.cli.onethrone import main
-from harness.results import explained
-from harness.shrink import NotReproduced, Shrunk, case_file, shrink
-from harness.shrink.failing import Failing
-from harness.shrink.narrative import story
-from harness.shrink.search import Case
-from harness.simulator.run import judge, simulate
-from harness.simulator.simulated_run import SimulatorSettings
-from nemesis import schedule as schedules
+from onethrone.checker.history import Op
+from onethrone.checker.names import CODES
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import follow
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.plan import SIMULATOR
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.report.narrative import story
+from onethrone.harness.results import explained
+from onethrone.harness.shrink import NotReproduced, Shrunk, case_file, shrink
+from onethrone.harness.shrink.failing import Failing
+from onethrone.harness.shrink.search import Case
+from onethrone.harness.simulator.run import judge, simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.nemesis import schedule as schedules
 
 BUG, PROMISE, SEED = "forgets-epoch", "epochs", 3
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
 @pytest.fixture(scope="module")

@@ -12,16 +12,17 @@ from typing import Any
 
 import pytest
 
-from checker.verdict import check
-from harness import UsageError
-from harness.cli.onethrone import main
-from harness.plan.file import load
-from harness.plan.schema import Plan
-from harness.results import folder as folders
-from harness.shrink import NotReproduced, on_hosts
-from harness.shrink.on_hosts import ShrunkOnHosts, shrink_on_hosts
-from nemesis import schedule as schedules
-from nemesis.schedule import Schedule
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.experiments import shrink as on_hosts
+from onethrone.harness.experiments.shrink import ShrunkOnHosts, shrink_on_hosts
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results import folder as folders
+from onethrone.harness.shrink import NotReproduced
+from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.schedule import Schedule
 
 HISTORIES = Path(__file__).parents[1] / "histories"
 BROKEN, HELD = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", HISTORIES / "good-bounds-set-by-the-run.jsonl"

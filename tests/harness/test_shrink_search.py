@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.shrink.search import BudgetSpent, Case, Search, Seeds, size
-from harness.simulator.knobs import Knobs, draw_knobs
-from nemesis import storm
-from nemesis.faults import Fault, When
-from nemesis.schedule import Schedule, parse
+from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds, size
+from onethrone.harness.simulator.knobs import Knobs, draw_knobs
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import Fault, When
+from onethrone.nemesis.schedule import Schedule, parse
 
 HARSH = draw_knobs(7)
 

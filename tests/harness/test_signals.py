@@ -9,7 +9,7 @@ from concurrent.futures import Future
 
 import pytest
 
-from harness.runs import signals
+from onethrone.harness.common import signals
 
 
 def in_slices(waiting: threading.Event) -> None:

@@ -10,12 +10,12 @@ from collections import Counter
 
 import pytest
 
-from checker.promises.base import Valid
-from harness import UsageError
-from harness.cli import options
-from harness.simulator import sweep
-from harness.simulator.simulated_run import SimulatorSettings
-from harness.simulator.sweep import (
+from onethrone.checker.promises.base import Valid
+from onethrone.harness import UsageError
+from onethrone.harness.cli import options
+from onethrone.harness.simulator import sweep
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.simulator.sweep import (
     BATCH,
     Batch,
     Done,
@@ -93,7 +93,7 @@ def test_a_simulator_that_raises_names_its_seed_and_loses_no_other(monkeypatch: 
     def breaks(seed: int, **_: object) -> object:
         raise ZeroDivisionError(f"seed {seed}")
 
-    monkeypatch.setattr("harness.simulator.branching.simulate", breaks)
+    monkeypatch.setattr("onethrone.harness.simulator.branching.simulate", breaks)
     done = sweep.run_batch(Batch(SPEC, (1, 2)))
     assert [(ended.seed, ended.valid) for ended in done.ended] == [(1, "unknown"), (2, "unknown")]
     assert all("ZeroDivisionError" in ended.failures[0] for ended in done.ended)

@@ -16,19 +16,19 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness.cli.onethrone import main
-from harness.cli.run import source_plan
-from harness.plan.schema import BoundsPlan, EnsemblePlan, HostsPlan, Plan
-from harness.simulator.branching import RunRecipe
-from harness.simulator.clock import SECOND
-from harness.simulator.inputs import Inputs
-from harness.simulator.knobs import Knobs
-from harness.simulator.simulated_run import SimulatorSettings
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.run import source_plan
+from onethrone.harness.plan.schema import BoundsPlan, EnsemblePlan, HostsPlan, Plan
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.clock import SECOND
+from onethrone.harness.simulator.inputs import Inputs
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 WITHOUT_ROOM = "import resource; resource.setrlimit(resource.RLIMIT_FSIZE, (4096, 4096)); "
 DEADLINE_S = 120.0
 
@@ -208,7 +208,7 @@ def _until(condition: object) -> None:
 
 def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_tells_what_it_counted(tmp_path: Path) -> None:
     def without_room(*words: str) -> subprocess.CompletedProcess[str]:
-        onethrone = [sys.executable, "-c", WITHOUT_ROOM + "from harness.cli import main; main()"]
+        onethrone = [sys.executable, "-c", WITHOUT_ROOM + "from onethrone.harness.cli import main; main()"]
         return subprocess.run(
             [*onethrone, "simulate", *words, "--results", str(tmp_path)],
             capture_output=True, text=True, timeout=DEADLINE_S, check=False,

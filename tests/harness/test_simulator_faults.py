@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from harness.simulator.clock import MS
-from nemesis.faults import Fault
-from node.agent.storage import CURRENT
-from node.protocol.events import StepDown
-from node.protocol.messages import ELECTION, PING, QuorumPacket
+from onethrone.harness.simulator.clock import MS
+from onethrone.nemesis.faults import Fault
+from onethrone.node.agent.storage import CURRENT
+from onethrone.node.protocol.events import StepDown
+from onethrone.node.protocol.messages import ELECTION, PING, QuorumPacket
 from tests.harness.simulated import Ensemble
 
 

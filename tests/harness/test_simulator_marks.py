@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from harness.simulator import marks
+from onethrone.harness.simulator import marks
 
 
 def test_the_branches_that_a_simulation_should_reach_are_marked_in_the_core_and_in_the_world() -> None:

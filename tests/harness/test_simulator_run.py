@@ -11,21 +11,21 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from checker.verdict import check
-from harness.campaign.plan import CampaignPlan, InSimulator, simulated
-from harness.results import version
-from harness.simulator.inputs import Inputs
-from harness.simulator.knobs import Knobs, draw_knobs, pace, paced
-from harness.simulator.run import drawn, run_value, simulate
-from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from nemesis import storm
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
-from node.protocol.messages import Notification
-from node.protocol.server import Server
+from onethrone.checker.verdict import check
+from onethrone.harness.campaign.plan import CampaignPlan, InSimulator, simulated
+from onethrone.harness.results import version
+from onethrone.harness.simulator.inputs import Inputs
+from onethrone.harness.simulator.knobs import Knobs, draw_knobs, pace, paced
+from onethrone.harness.simulator.run import drawn, run_value, simulate
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+from onethrone.node.protocol.messages import Notification
+from onethrone.node.protocol.server import Server
 
 SHORT = SimulatorSettings(duration_s=40.0)
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
 def _calm(servers: int, *faults: Fault) -> Schedule:

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import Op
-from harness import UsageError
-from harness.replay.run import replay_run
-from harness.shrink import shrink
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatedRun
-from nemesis.faults import Fault, When
-from nemesis.schedule import Schedule, load
+from onethrone.checker.history import Op
+from onethrone.harness import UsageError
+from onethrone.harness.replay.run import replay_run
+from onethrone.harness.shrink import shrink
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.nemesis.faults import Fault, When
+from onethrone.nemesis.schedule import Schedule, load
 
 LEADER_DIES = Fault("f1", "kill", 2.0, 2.0, "leader")
 ACCEPTED = When("epoch accepted", within_s=5.0)

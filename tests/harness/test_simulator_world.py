@@ -6,18 +6,18 @@ from typing import Any
 
 import pytest
 
-from harness.simulator.carriers import Delayed
-from harness.simulator.clients import SimulatedClients
-from harness.simulator.clock import MS, SECOND, SimulatedClock
-from harness.simulator.ground import SimulatedProcess
-from harness.simulator.knobs import Knobs
-from harness.simulator.network import WINDOW
-from harness.simulator.recorder import MemoryRecorder
-from nemesis.faults import KINDS, Fault
-from node.agent.storage import ACCEPTED, CURRENT
-from node.protocol.events import AppendTxns, Dial, Effect, HangUp, Lost, Received, Reply, StoreEpoch, TimerDue
-from node.protocol.messages import ELECTION, PING, QuorumPacket, Txn
-from node.wire.packets import SYNC_OP
+from onethrone.harness.simulator.carriers import Delayed
+from onethrone.harness.simulator.clients import SimulatedClients
+from onethrone.harness.simulator.clock import MS, SECOND, SimulatedClock
+from onethrone.harness.simulator.ground import SimulatedProcess
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.network import WINDOW
+from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.node.agent.storage import ACCEPTED, CURRENT
+from onethrone.node.protocol.events import AppendTxns, Dial, Effect, HangUp, Lost, Received, Reply, StoreEpoch, TimerDue
+from onethrone.node.protocol.messages import ELECTION, PING, QuorumPacket, Txn
+from onethrone.node.wire.packets import SYNC_OP
 from tests.harness.simulated import Ensemble
 
 # ---- links -----------------------------------------------------------------------------------------------------------

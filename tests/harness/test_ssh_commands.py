@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 from paramiko import Channel
 
-from harness import ConnectionLost, DeadlinePassed, HostError
-from harness.hosts.provision.lab import Lab
-from harness.hosts.ssh import SshTransport
-from harness.hosts.ssh.connection import SESSIONS_MAX
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness import ConnectionLost, DeadlinePassed, HostError
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.deadlines import returns_within, stopped, wait_until
 from tests.harness.sshd import Sshd
 

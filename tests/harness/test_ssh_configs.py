@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from harness import ConnectionLost, DeadlinePassed, HostError, UsageError
-from harness.hosts.check import check_hosts
-from harness.hosts.ssh import SshTransport
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness import ConnectionLost, DeadlinePassed, HostError, UsageError
+from onethrone.harness.hosts.check import check_hosts
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.deadlines import DEADLINE_S, SLACK_S, returns_within, runs, wait_until
 from tests.harness.ssh_world import listens
 from tests.harness.sshd import Sshd, make_key
@@ -153,7 +153,7 @@ def test_an_include_is_followed_and_a_machine_without_ssh_is_told_so(
     outer.write_text(f"Include {sshd.config}\n")
     with Remote("here", outer, ssh=ssh) as remote:
         assert remote.run("echo in").text == "in"
-    monkeypatch.setattr("harness.hosts.ssh.config.shutil.which", lambda name: None)
+    monkeypatch.setattr("onethrone.harness.hosts.ssh.config.shutil.which", lambda name: None)
     with pytest.raises(UsageError, match="openssh-client"):
         Remote("here", outer, ssh=ssh).connect()
 

@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 from paramiko import Channel
 
-from harness import ConnectionLost, DeadlinePassed
-from harness.hosts.ssh import SshTransport
-from harness.hosts.ssh.connection import Deadline
-from harness.hosts.ssh.process import RemoteProcess
-from harness.hosts.ssh.remote import GRACE_S, Remote
+from onethrone.harness import ConnectionLost, DeadlinePassed
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.hosts.ssh.connection import Deadline
+from onethrone.harness.hosts.ssh.process import RemoteProcess
+from onethrone.harness.hosts.ssh.remote import GRACE_S, Remote
 from tests.harness.deadlines import DEADLINE_S, SLACK_S, returns_within, runs, stopped, wait_until
 from tests.harness.sshd import Sshd
 
@@ -138,7 +138,7 @@ def test_much_input_to_a_stopped_session_is_given_up_too(sshd: Sshd, ssh: SshTra
 def test_a_command_is_ended_on_the_host_at_its_deadline(
     remote: Remote, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("harness.hosts.ssh.remote.GRACE_S", SLACK_S)  # for the host to say so
+    monkeypatch.setattr("onethrone.harness.hosts.ssh.remote.GRACE_S", SLACK_S)  # for the host to say so
     remote.connect()
     with returns_within(DEADLINE_S), pytest.raises(DeadlinePassed, match="was ended there"):
         remote.run(f"echo $$ > {tmp_path}/pid; exec sleep 600", deadline_s=DEADLINE_S)
@@ -180,8 +180,8 @@ def test_a_black_hole_breaks_the_connection(ssh: SshTransport) -> None:
 _BLACK_HOLE = """
 import subprocess, sys, tempfile
 from pathlib import Path
-from harness import ConnectionLost
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness import ConnectionLost
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.sshd import Sshd
 
 def shell(command):

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from paramiko import Channel
 
-from harness import ConnectionRefused, HostError, UsageError
-from harness.hosts.ssh import SshTransport
-from harness.hosts.ssh.remote import PUT, Remote
+from onethrone.harness import ConnectionRefused, HostError, UsageError
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.hosts.ssh.remote import PUT, Remote
 from tests.addresses import network
 from tests.harness.deadlines import SLACK_S, wait_until
 from tests.harness.sshd import Sshd

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from harness import ConnectionLost, HostError
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness import ConnectionLost, HostError
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.harness.deadlines import SLACK_S, wait_until
 from tests.harness.sshd import Sshd
 
@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parents[2]
 _CONTROLLER = """
 import sys, time
 from pathlib import Path
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness.hosts.ssh.remote import Remote
 remote = Remote("here", Path(sys.argv[1]), ssh="openssh")
 remote.spawn("cat").send_line(b"1")
 print("connected", flush=True)

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.systems import registry
-from harness.systems.base import Ensemble, HostTime, Place, ProcessStarted, ProcessStopped, Said, Unreadable
-from harness.systems.onethrone import Onethrone, OnethroneEvents
-from harness.systems.zookeeper.system import ZooKeeper
+from onethrone.harness import UsageError
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Ensemble, HostTime, Place, ProcessStarted, ProcessStopped, Said, Unreadable
+from onethrone.harness.systems.onethrone import Onethrone, OnethroneEvents
+from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.toys.claimant import Claimant
 
 THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid) for sid in (1, 2, 3)})
@@ -54,7 +54,8 @@ def test_what_is_no_system_is_refused_with_what_there_is(name: str, says: str) -
 
 def test_a_plug_in_of_the_working_directory_is_found_by_the_installed_command(tmp_path: Path) -> None:
     (tmp_path / "mine.py").write_text("from tests.toys.claimant import Claimant as Mine\n")
-    code = "import sys; sys.path.remove(''); from harness.systems import registry; print(registry.load('mine:Mine'))"
+    code = "import sys; sys.path.remove(''); from onethrone.harness.systems import registry; "
+    code += "print(registry.load('mine:Mine'))"
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
     command = [sys.executable, "-c", code]
     ended = subprocess.run(

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from harness.watch.terminal import printable
+from onethrone.harness.common.terminal import printable
 from tests.checker.story import good
 from tests.terminal import Terminal
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTILE = "\x1b[31m\x1b]0;owned\x07\x9b2J\u202etxt"
 ESCAPED = "\\u001b[31m\\u001b]0;owned\\u0007\\u009b2J\\u202etxt"
 
@@ -109,7 +109,7 @@ def test_a_pipe_that_breaks_inside_the_program_is_no_reader_that_went_away(tmp_p
         import multiprocessing.resource_tracker as tracker
         def cannot_start(): raise BrokenPipeError(32, "Broken pipe")
         tracker.getfd = cannot_start
-        from harness.cli import main
+        from onethrone.harness.cli import main
         main()
     """
     done = subprocess.run(

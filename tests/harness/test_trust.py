@@ -20,27 +20,28 @@ import msgspec
 import pytest
 import tomli_w
 
-from harness import UsageError
-from harness.campaign import journal
-from harness.campaign import plan as campaigns
-from harness.campaign.tally import add_up
-from harness.cli.onethrone import main
-from harness.explore import search
-from harness.plan import trust
-from harness.plan.file import load, save
-from harness.plan.schema import HostsPlan, Plan
-from harness.plan.toml import hints_of
-from harness.results import folder as folders
-from harness.results import origin, packed
-from harness.runs.bisect.bisection import Bisection, TriedRelease
-from harness.runs.bisect.installer import Installer
-from harness.runs.failover.figures import Failover
-from harness.shrink import emitted
-from harness.shrink.case_file import Kept
-from harness.simulator.knobs import Knobs
-from harness.simulator.simulated_run import SimulatorSettings
-from nemesis.faults import Fault, When
-from nemesis.schedule import Schedule
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.campaign.tally import add_up
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.common import origin
+from onethrone.harness.experiments.bisect.bisection import Bisection, TriedRelease
+from onethrone.harness.experiments.bisect.installer import Installer
+from onethrone.harness.experiments.failover.figures import Failover
+from onethrone.harness.explore import search
+from onethrone.harness.plan import trust
+from onethrone.harness.plan.file import load, save
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.plan.toml import hints_of
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results import packed
+from onethrone.harness.shrink import emitted
+from onethrone.harness.shrink.case_file import Kept
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.nemesis.faults import Fault, When
+from onethrone.nemesis.schedule import Schedule
 from tests.harness.nights import night
 
 HISTORY = Path(__file__).parents[1] / "histories" / "bad-deaf-leader-stays.jsonl"
@@ -49,7 +50,7 @@ NAMES = ("n1", "n2", "n3")
 MINE = "--yes-i-own-these-hosts"
 TOUCH = "touch marker"
 PYTHON = "open('marker', 'w').close()\n"
-PLUG_IN = f"{PYTHON}from harness.systems.etcd.system import Etcd as X\n"
+PLUG_IN = f"{PYTHON}from onethrone.harness.systems.etcd.system import Etcd as X\n"
 DESCRIBED = f"user = 'root'\nstart = '{TOUCH}'\n[says]\nleads = 'leads (?P<epoch>\\d+)'\n"
 
 Command = Callable[..., tuple[object, str]]
@@ -369,10 +370,10 @@ CHILDREN = """
 import os, sys
 sys.path[:] = filter(None, sys.path)  # as for the installed command; children would inherit a -P
 from pathlib import Path
-from harness.campaign.child import Child
-from harness.hosts.outside import guardian
-from harness.simulator.worker import make_processes
-from harness.systems import pypi, registry
+from onethrone.harness.campaign.child import Child
+from onethrone.harness.hosts.outside import guardian
+from onethrone.harness.simulator.worker import make_processes
+from onethrone.harness.systems import pypi, registry
 
 child = Child(["command", "--help"], Path("."), 1.0)
 assert child._process.wait() == 0, Path("log").read_text()

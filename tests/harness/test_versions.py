@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from harness.campaign import host_run, journal, report
-from harness.results import version
+from onethrone.harness.campaign import host_run, journal, report
+from onethrone.harness.results import version
 from tests.checker.story import SETTINGS, good
 from tests.harness.nights import night
 from tests.harness.outputs import command, facts

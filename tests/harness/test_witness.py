@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from checker.history import Op, read
-from harness import ConnectionRefused
-from harness.results.recorder import Recorder
-from harness.runs.observer import Observer
-from harness.runs.witness import Witness
-from harness.systems import mixed
-from harness.systems.base import Ensemble, Place
-from harness.watch.progress import Progress
+from onethrone.checker.history import Op, read
+from onethrone.harness import ConnectionRefused
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.runs.witness import Witness
+from onethrone.harness.systems import mixed
+from onethrone.harness.systems.base import Ensemble, Place
 
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 60
@@ -32,7 +32,7 @@ class Watched:
     def __init__(self, folder: Path, **systems: str) -> None:
         ensemble = Ensemble({host: Place(host, sid) for sid, host in enumerate(HOSTS, 1)})
         self.record = Recorder(folder / "history.jsonl")
-        self.observer = Observer(self.record, HOSTS, (), Progress(quiet=True))
+        self.observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         addresses = {host: (f"10.0.0.{sid}",) for sid, host in enumerate(HOSTS, 1)}
         system = mixed.make("zookeeper", systems, None, ensemble)
         self.witness = Witness(system, addresses, {"1": 1, "2": 2, "3": 3}, self.forward, self.observer)
@@ -71,8 +71,8 @@ class Watched:
 
 @pytest.fixture(autouse=True)
 def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("harness.runs.witness.PERIOD_S", 0.01)
-    monkeypatch.setattr("harness.runs.witness.DEADLINE_S", 0.25)
+    monkeypatch.setattr("onethrone.harness.runs.witness.PERIOD_S", 0.01)
+    monkeypatch.setattr("onethrone.harness.runs.witness.DEADLINE_S", 0.25)
 
 
 @pytest.fixture

@@ -6,20 +6,20 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from checker.history import Op
-from checker.verdict import Verdict
-from harness import UsageError
-from harness.report.faults import Faults
-from harness.shrink.narrative import story
-from harness.shrink.search import Case, Search
-from harness.simulator.carriers import CARRIERS
-from harness.simulator.knobs import Knobs
-from harness.simulator.run import simulate
-from nemesis.faults import KINDS, Fault, catalogue, check, register, resolve
-from nemesis.injector import net
-from nemesis.schedule import Schedule, parse
-from nemesis.storm import draw
-from nemesis.targets import View
+from onethrone.checker.history import Op
+from onethrone.checker.verdict import Verdict
+from onethrone.harness import UsageError
+from onethrone.harness.report.faults import Faults
+from onethrone.harness.report.narrative import story
+from onethrone.harness.shrink.search import Case, Search
+from onethrone.harness.simulator.carriers import CARRIERS
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.nemesis.faults import KINDS, Fault, catalogue, check, register, resolve
+from onethrone.nemesis.injector import net
+from onethrone.nemesis.schedule import Schedule, parse
+from onethrone.nemesis.storm import draw
+from onethrone.nemesis.targets import View
 from tests.harness.simulated import Ensemble
 from tests.writing import followed
 

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from harness.workloads.base import ClientError, Failed, Unknown
-from harness.workloads.zookeeper import NO_NODE, WATCH_XID, ZooKeeperClient, four_letter_word
+from onethrone.harness.workloads.base import ClientError, Failed, Unknown
+from onethrone.harness.workloads.zookeeper import NO_NODE, WATCH_XID, ZooKeeperClient, four_letter_word
 
 Pair = tuple[socket.socket, socket.socket]
 CONNECTED = struct.pack(">iiqi16s?", 0, 6000, 77, 16, bytes(16), False)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from harness import UsageError
-from harness.systems.running import RunningServer
-from harness.systems.unreadable_log import UnreadableLog
-from harness.systems.zookeeper.running import configured
+from onethrone.harness import UsageError
+from onethrone.harness.systems.running import RunningServer
+from onethrone.harness.systems.unreadable_log import UnreadableLog
+from onethrone.harness.systems.zookeeper.running import configured
 
 ZOO_CFG = """
 tickTime=2000

@@ -18,8 +18,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness import HarnessError, UsageError
-from harness.hosts.provision.base import Hosts, HostSpec, Missing, Standing, parse_count
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Missing, Standing, parse_count
 
 PORT = 22022
 DEADLINE_S = 60.0

@@ -6,8 +6,8 @@ import signal
 
 import pytest
 
-from harness.workloads.base import Failed, Unknown
-from harness.workloads.zookeeper import NO_NODE, NODE_EXISTS
+from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.workloads.zookeeper import NO_NODE, NODE_EXISTS
 from tests.ensembles import Servers
 
 

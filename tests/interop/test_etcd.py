@@ -10,10 +10,10 @@ from functools import partial
 
 import pytest
 
-from harness.systems.base import Asked
-from harness.systems.etcd.system import EtcdSettings
-from harness.workloads.base import Unknown
-from harness.workloads.etcd import EtcdClients, EtcdRegisters
+from onethrone.harness.systems.base import Asked
+from onethrone.harness.systems.etcd.system import EtcdSettings
+from onethrone.harness.workloads.base import Unknown
+from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
 from tests.ensembles import Servers
 
 SETTINGS = EtcdSettings(peer_port=22380, client_port=22379)

@@ -15,8 +15,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from harness.workloads.base import Unknown
-from harness.workloads.zookeeper import ZooKeeperClient
+from onethrone.harness.workloads.base import Unknown
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.ensembles import SETTINGS, Servers
 
 OURS, ZOOKEEPER = "onethrone", "zookeeper"

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import Op, Writer, read
-from harness.workloads.registers import Workload, ranges
-from harness.workloads.zookeeper import ZooKeeperClients
+from onethrone.checker.history import Op, Writer, read
+from onethrone.harness.workloads.registers import Workload, ranges
+from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from tests.ensembles import SETTINGS, Servers
 
 

@@ -17,10 +17,10 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from harness.systems.zookeeper.release import JARS
-from node.config import Config
-from node.properties import ConfigError
-from node.zoo_cfg import load
+from onethrone.harness.systems.zookeeper.release import JARS
+from onethrone.node.config import Config
+from onethrone.node.properties import ConfigError
+from onethrone.node.zoo_cfg import load
 
 HERE = Path(__file__).parent
 CASES = {path.stem: path.read_bytes() for path in sorted((HERE / "zoo").glob("*.cfg"))}

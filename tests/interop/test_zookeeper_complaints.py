@@ -5,12 +5,12 @@ from __future__ import annotations
 import doctest
 from pathlib import Path
 
-import checker.reported_errors
-from harness.cli.check import render
-from harness.report import write_report
-from harness.systems.base import Complaint, HostTime
-from harness.systems.signatures import EACH_MAX, LENGTH_MAX, SIGNATURES_MAX
-from harness.systems.zookeeper.error_lines import LINE_MAX, ErrorLines
+import onethrone.checker.reported_errors
+from onethrone.harness.cli.check import render
+from onethrone.harness.report import write_report
+from onethrone.harness.systems.base import Complaint, HostTime
+from onethrone.harness.systems.signatures import EACH_MAX, LENGTH_MAX, SIGNATURES_MAX
+from onethrone.harness.systems.zookeeper.error_lines import LINE_MAX, ErrorLines
 from tests.checker.story import good
 from tests.interop.test_zookeeper_log import PEER, Server, vote
 
@@ -111,7 +111,7 @@ def test_complaints_are_bounded() -> None:
 
 
 def test_they_are_in_the_summary_and_the_report_and_change_no_verdict(tmp_path: Path) -> None:
-    assert doctest.testmod(checker.reported_errors).failed == 0
+    assert doctest.testmod(onethrone.checker.reported_errors).failed == 0
     story = good()
     for at, host, value in (
         (3.0, "n1", {"signature": SIGNATURE, "line": NULL}),

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.systems.base import Complaint, Ensemble, Place, ProcessStarted, Said, Statement, Unreadable
-from harness.systems.zookeeper.log import ZooKeeperLog
-from harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.base import Complaint, Ensemble, Place, ProcessStarted, Said, Statement, Unreadable
+from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
 PLACES = {f"n{sid}": Place(f"n{sid}", sid, f"10.42.0.{sid}", "/run") for sid in range(1, 8)}
 PEER = "QuorumPeer[myid={sid}](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):QuorumPeer"

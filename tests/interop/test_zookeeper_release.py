@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from harness.cli import systems
-from harness.cli.run import run
-from harness.plan.file import load
-from harness.plan.schema import HostsPlan, Plan
-from harness.systems.base import Ensemble, Place
-from harness.systems.zookeeper.release import DEBIAN, ReleaseSettings
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from harness.systems.zookeeper.system import ZooKeeper
+from onethrone.harness.cli import systems
+from onethrone.harness.cli.run import run
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.systems.base import Ensemble, Place
+from onethrone.harness.systems.zookeeper.release import DEBIAN, ReleaseSettings
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper.system import ZooKeeper
 
 ENSEMBLE = Ensemble({"n1": Place("n1", 1, "10.0.0.1", "/run")})
 

@@ -7,10 +7,10 @@ import time
 from contextlib import closing
 from typing import Any
 
-from harness.systems.base import Ensemble, Place, Said, status_of
-from harness.systems.zookeeper.log import ZooKeeperLog
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from harness.systems.zookeeper.system import ZooKeeper
+from onethrone.harness.systems.base import Ensemble, Place, Said, status_of
+from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.ensembles import Servers
 
 PLACES = {f"n{sid}": Place(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in range(1, 6)}

@@ -10,8 +10,8 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.systems.zookeeper import txn_log
-from harness.systems.zookeeper.txn_log import DataFolders, NotATransactionLog, transactions
+from onethrone.harness.systems.zookeeper import txn_log
+from onethrone.harness.systems.zookeeper.txn_log import DataFolders, NotATransactionLog, transactions
 
 RECORDED = Path(__file__).parent / "data"
 """Eight entries of the log of a real server, 3.8.0, that hit ZOOKEEPER-4394: the fifth was written before."""

@@ -8,7 +8,7 @@ import json
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from harness.cli import main
+from onethrone.harness.cli import main
 
 
 class Ended(NamedTuple):

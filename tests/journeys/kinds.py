@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from checker.verdict import check
+from onethrone.checker.verdict import check
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
 

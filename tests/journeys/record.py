@@ -22,7 +22,7 @@ import tomllib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.provision.lab import Lab
 from tests.harness.campaigns import ONETHRONE, until
 
 HERE = Path(__file__).parent

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from checker.verdict import check
+from onethrone.checker.verdict import check
 from tests.journeys.command import onethrone
 from tests.journeys.kinds import QUICKLY
 

@@ -11,7 +11,7 @@ from typing import Any, NoReturn
 
 import pytest
 
-from harness import HarnessError
+from onethrone.harness import HarnessError
 from tests.journeys.command import onethrone
 from tests.journeys.record import unpack
 
@@ -33,7 +33,7 @@ def test_a_command_that_gets_no_hosts_names_each_folder_that_it_leaves(
         raise type(error)(*error.args)
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("harness.runs.run.cluster", fail)
+    monkeypatch.setattr("onethrone.harness.runs.run.cluster", fail)
     run = unpack("toml-system")
     ended = onethrone(*shlex.split(ON_HOSTS[command].replace("RUN", str(run))), "--json", "--quiet").expect(255)
     left = set(tmp_path.glob("results/*/2*")) - {run}

@@ -13,16 +13,16 @@ from typing import Any, NamedTuple, NoReturn
 import click
 import pytest
 
-from checker.history import read
-from checker.verdict import check
-from harness.cli.export import FORMATS
-from harness.cli.onethrone import onethrone as program
-from harness.cli.options import RunPath
-from harness.serve.server import serving
-from nemesis import schedule as schedules
-from nemesis import storm
-from nemesis.faults import KINDS as FAULT_KINDS
-from nemesis.faults import Fault
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.cli.export import FORMATS
+from onethrone.harness.cli.onethrone import onethrone as program
+from onethrone.harness.cli.options import RunPath
+from onethrone.harness.serve.server import serving
+from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import KINDS as FAULT_KINDS
+from onethrone.nemesis.faults import Fault
 from tests.harness.serving import get
 from tests.journeys import record
 from tests.journeys.command import Ended, onethrone
@@ -251,7 +251,7 @@ def test_it_asks_for_hosts(kind: str, column: str, make: Callable[[str], Run], m
     def stop(*_: Any, **__: Any) -> NoReturn:
         raise SystemExit(ASKED_FOR_HOSTS)
 
-    monkeypatch.setattr("harness.runs.run.cluster", stop)
+    monkeypatch.setattr("onethrone.harness.runs.run.cluster", stop)
     command(column, make(kind)).expect(ASKED_FOR_HOSTS)
 
 

@@ -9,11 +9,11 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from harness.hosts.injector_client import Line
-from harness.hosts.injectors import Injectors
-from harness.hosts.provision.lab import Lab
-from harness.hosts.ssh.process import RemoteProcess
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness.hosts.injector_client import Line
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.ssh.process import RemoteProcess
+from onethrone.harness.hosts.ssh.remote import Remote
 
 DIRECTORY = "/run/onethrone"
 DEADLINE_S = 30.0

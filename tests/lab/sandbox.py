@@ -54,7 +54,7 @@ class Sandbox:
         return _start([*self.enter, *self.become, *map(str, command)])
 
     def start_onethrone(self, *words: str | Path) -> subprocess.Popen[str]:
-        return self.start(self.python, "-c", "from harness.cli import main; main()", *words)
+        return self.start(self.python, "-c", "from onethrone.harness.cli import main; main()", *words)
 
     def onethrone(self, *words: str | Path) -> str:
         """The output of a command that has to succeed."""

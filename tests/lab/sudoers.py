@@ -6,8 +6,8 @@ own belong to nobody, so each host gets copies.
 
 from __future__ import annotations
 
-from harness.hosts.provision.lab import Lab
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.ssh.remote import Remote
 
 USER = "someone"  # uid 4343
 RULE = f"{USER} ALL=(ALL) NOPASSWD: ALL"

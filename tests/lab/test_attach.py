@@ -15,13 +15,13 @@ from typing import Any
 
 import pytest
 
-from checker.history import read
-from harness.hosts.ssh.remote import Remote
-from harness.workloads.zookeeper import ZooKeeperClient
+from onethrone.checker.history import read
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.lab.injected import wait_for
 from tests.lab.somebodys_hosts import somebodys_hosts
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTS = ("n1", "n2", "n3")
 LEASE_S = 20
 """Of the run whose controller is killed: so long its hosts wait for it."""

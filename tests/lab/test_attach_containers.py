@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
-from harness.hosts.ssh.remote import Remote
-from harness.workloads.zookeeper import ZooKeeperClient
+from onethrone.checker.history import read
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.lab.injected import wait_for
 from tests.lab.somebodys_hosts import PODMAN, somebodys_hosts
 from tests.lab.test_attach import HOSTS, changes, plan, run, serves, verdict

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from harness.systems import attached, registry
-from harness.systems.base import Ensemble as Servers
-from harness.systems.base import Place
-from harness.systems.running import RunningServer
+from onethrone.harness.systems import attached, registry
+from onethrone.harness.systems.base import Ensemble as Servers
+from onethrone.harness.systems.base import Place
+from onethrone.harness.systems.running import RunningServer
 from tests.lab.injected import DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
 SERVER = """

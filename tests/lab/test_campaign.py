@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from checker.verdict import check
-from harness.hosts.provision import lab
+from onethrone.checker.verdict import check
+from onethrone.harness.hosts.provision import lab
 from tests.harness.campaigns import begin, children, entries, folder_of, kill_all, summary, tally, until
 
 PLAN = """

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from checker.history import Op, read
+from onethrone.checker.history import Op, read
 
 PLAN = """
 name = "etcd"
@@ -28,7 +28,7 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     """A run of 40 s, and what `--json` says of it."""
     folder = tmp_path_factory.mktemp("etcd")
     (folder / "plan.toml").write_text(PLAN)
-    command = [sys.executable, "-c", "from harness.cli import main; main()", "run", "--json", "--quiet"]
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--json", "--quiet"]
     words = ["--plan", str(folder / "plan.toml"), "--results", str(folder / "results")]
     ended = subprocess.run([*command, *words], capture_output=True, text=True, timeout=400, check=False)
     assert ended.returncode in (0, 2), ended.stderr + ended.stdout

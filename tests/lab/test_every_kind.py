@@ -18,10 +18,10 @@ from typing import Any
 
 import pytest
 
-from checker.history import read
-from checker.verdict import check
-from harness.hosts.provision import container
-from harness.hosts.provision.images import Recipe
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.hosts.provision import container
+from onethrone.harness.hosts.provision.images import Recipe
 from tests.ending import until_it_ends
 from tests.lab.sandbox import DEADLINE_S, NEEDS_ROOT, Sandbox, output_of, sandbox
 from tests.lab.sudoers import NOISY, RULE, USER

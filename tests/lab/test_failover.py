@@ -15,7 +15,7 @@ pytestmark = pytest.mark.timeout(300)
 
 def failover(*words: str) -> dict[str, Any]:
     """What `--json` prints."""
-    command = [sys.executable, "-c", "from harness.cli import main; main()", "failover", "--json", "--quiet"]
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "failover", "--json", "--quiet"]
     ended = subprocess.run([*command, *words], capture_output=True, text=True, timeout=250, check=False)
     assert ended.returncode in (0, 2), ended.stderr + ended.stdout  # 2: a host was starved in the only round
     found: dict[str, Any] = json.loads(ended.stdout)

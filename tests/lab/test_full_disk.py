@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
-from harness import HarnessError
-from harness.results.folder import RunFolder
-from harness.runs.run import judge
-from harness.watch.progress import Progress
+from onethrone.checker.history import read
+from onethrone.harness import HarnessError
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.runs.run import judge
 from tests.checker.story import good
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
 @pytest.fixture

@@ -10,12 +10,13 @@ from typing import Any
 
 import pytest
 
-from harness import UsageError
-from harness.hosts import archive, consent
-from harness.hosts.injector_client import ARCHIVE
-from harness.hosts.provision.lab import Lab
-from harness.hosts.ssh.remote import Remote
-from harness.plan.hosts import HostsPlan
+from onethrone.harness import UsageError
+from onethrone.harness.common import archive
+from onethrone.harness.hosts.injector_client import ARCHIVE
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.runs import consent
 
 ROOT = Path(__file__).resolve().parents[2]
 RUNS = "/var/lib/onethrone"
@@ -39,7 +40,7 @@ def host(lab: Lab) -> Iterator[Remote]:
 def cleaned(lab: Lab, *words: str, code: int = 0) -> Any:
     command = ["heal", "-F", str(lab.ssh_config), "--json", *words]
     done = subprocess.run(
-        [sys.executable, "-c", "from harness.cli import main; main()", *command],
+        [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *command],
         capture_output=True,
         text=True,
         timeout=120,
@@ -63,7 +64,7 @@ def test_a_folder_whose_state_was_lost_with_the_power_can_be_removed(lab: Lab, h
 
 def test_a_folder_goes_when_its_injector_and_guardian_were_killed_and_not_before(lab: Lab, host: Remote) -> None:
     injector = f"{RUNS}/killed/injector"
-    host.put(archive.build("nemesis.injector"), f"{injector}/{ARCHIVE}")
+    host.put(archive.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
     host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --lease 600")
     live = cleaned(lab, code=254)["n1"]
     assert live == {**NOTHING, "live": {"killed": "its injector is at work"}}
@@ -77,7 +78,7 @@ def test_a_folder_goes_when_its_injector_and_guardian_were_killed_and_not_before
 
 def test_a_run_that_is_at_work_ends_by_force_and_its_faults_with_it(lab: Lab, host: Remote) -> None:
     injector = f"{RUNS}/alive/injector"
-    host.put(archive.build("nemesis.injector"), f"{injector}/{ARCHIVE}")
+    host.put(archive.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
     host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --lease 600")
     host.run("nft add table inet onethrone")  # which no state knows of
     assert cleaned(lab, "--force")["n1"] == {**NOTHING, "gone": {"alive": "", "table inet onethrone": ""}}

@@ -17,12 +17,12 @@ from typing import Any
 
 import pytest
 
-from checker.history import Op, read
-from checker.verdict import Verdict, check
-from harness.hosts.provision.lab import Lab
+from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness.hosts.provision.lab import Lab
 from tests.ending import until_it_ends
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 SCHEDULE = Path(__file__).with_name("schedules") / "one-cut.json"
 LEASE_S = 6.0
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from harness.hosts import own_clock
-from harness.hosts.check import HostReport, abilities, check_hosts, render
-from harness.hosts.provision.lab import Lab
-from harness.hosts.ssh.remote import Remote
-from nemesis.faults import KINDS
+from onethrone.harness.hosts import own_clock
+from onethrone.harness.hosts.check import HostReport, abilities, check_hosts, render
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.nemesis.faults import KINDS
 
 FINE, NO_TOOLS, NO_PYTHON, STUNTED, NO_SUDO, SUDO, GONE = "n1", "n2", "n3", "n4", "n5", "n6", "n7"
 
@@ -169,7 +169,7 @@ def test_the_command_answers_in_json_and_with_its_exit_code(lab: Lab, names: str
         [
             sys.executable,
             "-c",
-            "from harness.cli import main; main()",
+            "from onethrone.harness.cli import main; main()",
             "hosts",
             "check",
             "--json",

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from harness.hosts.ssh.connection import Deadline, SshConnection
+from onethrone.harness.hosts.ssh.connection import Deadline, SshConnection
 from tests.lab.injected import DEADLINE_S, DIRECTORY, STALL, Ensemble, ensemble, wait_for
 from tests.lab.test_injector_life import IDLE, healed, one
 
@@ -82,7 +82,7 @@ def test_a_silent_channel_is_kept_if_it_answers_by_the_time_that_there_is_a_new_
         woken.set()
         return connect(deadline)
 
-    monkeypatch.setattr("harness.hosts.ssh.remote.REVIVAL_S", DEADLINE_S)
+    monkeypatch.setattr("onethrone.harness.hosts.ssh.remote.REVIVAL_S", DEADLINE_S)
     monkeypatch.setattr(remote, "_connect", wake_and_connect)
     one.sh("n1", f"kill -STOP {relay}")
     wait_for(woken.is_set, "the silence is noticed")

@@ -8,8 +8,8 @@ from itertools import groupby, pairwise
 
 import pytest
 
-from nemesis.faults import Fault, resolve
-from nemesis.targets import View
+from onethrone.nemesis.faults import Fault, resolve
+from onethrone.nemesis.targets import View
 from tests.lab.injected import DEADLINE_S, RUNNING, Ensemble, Packets, ensemble, wait_for
 from tests.writing import followed
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.hosts.provision import registry
-from harness.hosts.provision.lab import Lab, running
+from onethrone.harness import UsageError
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.provision.lab import Lab, running
 from tests.lab.sandbox import NEEDS_ROOT, sandbox
 from tests.lab.test_run import until
 
@@ -204,7 +204,7 @@ def test_an_odd_number_of_hosts_is_refused(hosts: int) -> None:
 
 def onethrone(*words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-c", "from harness.cli import main; main()", *words],
+        [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *words],
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,
@@ -243,9 +243,9 @@ def test_a_standing_lab_outlives_the_command_that_made_it_until_it_is_ended(tmp_
 
 IN_USE = """
 import contextlib, io, os, subprocess, sys, time
-from harness.cli.onethrone import main
-from harness.hosts.provision import registry
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.ssh.remote import Remote
 
 def onethrone(*words):
     out, err = io.StringIO(), io.StringIO()
@@ -354,7 +354,8 @@ def test_nothing_is_left_of_a_lab_however_it_ends(tmp_path: Path, way: str) -> N
 
 @NEEDS_ROOT
 def test_the_next_lab_removes_the_files_of_one_that_lost_every_process_and_no_others() -> None:
-    make = "from harness.hosts.provision.lab import Lab; print(Lab.up(1, ephemeral=%s).directory, flush=True); input()"
+    make = "from onethrone.harness.hosts.provision.lab import Lab; "
+    make += "print(Lab.up(1, ephemeral=%s).directory, flush=True); input()"
     with sandbox() as box:
 
         def up(ephemeral: bool) -> str:
@@ -417,7 +418,7 @@ def as_a_user(place: Path, sub_ids: str, program: str, before: str = ":") -> sub
 
 UNPRIVILEGED = """
 import subprocess
-from harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.provision.lab import Lab
 with Lab.up(2) as lab:
     def ssh(host, command):
         return subprocess.run(["ssh", "-F", lab.ssh_config, host, command], capture_output=True, text=True, timeout=60)
@@ -441,7 +442,7 @@ def test_a_lab_can_be_made_without_root_though_something_is_mounted_below_var_li
 
 
 def test_a_user_without_sub_ids_is_told_what_to_do(open_folder: Path) -> None:
-    program = "from harness.hosts.provision.lab import Lab\nfrom harness import UsageError\n"
+    program = "from onethrone.harness.hosts.provision.lab import Lab\nfrom harness import UsageError\n"
     program += "try:\n  Lab.up(1)\nexcept UsageError as error:\n  print(error)"
     done = as_a_user(open_folder, "", program)
     assert "subuid" in done.stdout, done.stderr

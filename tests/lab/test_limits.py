@@ -7,17 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
-from harness.hosts.leftovers import clean
-from harness.hosts.provision.lab import Lab
-from harness.hosts.ssh.remote import Remote
-from harness.plan.attach import AttachPlan
-from harness.plan.hosts import STATE_DIRECTORY, HostsPlan
-from harness.plan.schema import NemesisPlan, Plan
-from harness.runs.run import RunOutcome, carry_out
-from harness.watch.progress import Progress
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.checker.history import read
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts.leftovers import clean
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.root import STATE_DIRECTORY
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.plan.attach import AttachPlan
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import NemesisPlan, Plan
+from onethrone.harness.runs.run import RunOutcome, carry_out
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 from tests.lab.injected import wait_for
 
 # It repeats itself all the time, so a line comes while the run is still attaching.
@@ -94,7 +95,7 @@ def test_an_attached_run_begins_and_kills_no_server_before_the_last_one_is_ready
 def test_a_server_that_does_not_start_again_ends_the_faults_and_is_named_until_it_is_repaired(
     lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("nemesis.conductor.UNDO_AGAIN_S", 0.01)
+    monkeypatch.setattr("onethrone.nemesis.conductor.UNDO_AGAIN_S", 0.01)
     outcome = kill_two(lab, tmp_path, "/run/no-such-command")
     assert lives(outcome)[3:] == ["n1 stopped"]
     assert outcome.exit_code == 255

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
+from onethrone.checker.history import read
 from tests.lab.test_third_system import run
 
 SCHEDULE = Path(__file__).with_name("schedules") / "kill-all.json"
@@ -36,7 +36,7 @@ def test_a_bug_of_one_system_is_found_and_named_in_a_mixed_ensemble(tmp_path: Pa
     assert (folder / "n2" / "journal.jsonl").stat().st_size
     assert not list(folder.glob("n1/*.jsonl"))
 
-    command = [sys.executable, "-c", "from harness.cli import main; main()", "replay", str(folder), "--json"]
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "replay", str(folder), "--json"]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert ended.returncode == 0, ended.stdout + ended.stderr
     repeated = json.loads(ended.stdout)

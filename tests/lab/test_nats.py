@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from checker.history import read
+from onethrone.checker.history import read
 from tests.findings.__main__ import HERE
 from tests.lab.test_run import onethrone
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from harness import UsageError
-from harness.hosts.provision import registry, warden
-from harness.hosts.provision.lab import Lab
+from onethrone.harness import UsageError
+from onethrone.harness.hosts.provision import registry, warden
+from onethrone.harness.hosts.provision.lab import Lab
 from tests.lab.sandbox import NEEDS_ROOT
 from tests.lab.test_run import until
 
@@ -36,9 +36,8 @@ def test_a_sweep_follows_no_link(tmp_path: Path) -> None:
 
 
 def test_a_warden_spares_what_has_taken_the_place_of_its_folder(tmp_path: Path) -> None:
-    program = (
-        "import sys; from harness.hosts.provision.lab import Lab; print(Lab.up(1, sys.argv[1]).warden_pid); input()"
-    )
+    program = "import sys; from onethrone.harness.hosts.provision.lab import Lab; "
+    program += "print(Lab.up(1, sys.argv[1]).warden_pid); input()"
     words = [sys.executable, "-u", "-c", program, str(tmp_path / "lab")]
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as creator:
         assert creator.stdout is not None
@@ -70,6 +69,6 @@ def test_down_refuses_a_folder_whose_lab_json_is_somebody_elses(tmp_path: Path, 
 def test_clean_spares_a_folder_that_merely_holds_an_injector(tmp_path: Path) -> None:
     for name in ("app", "night-20261225T120000Z"):
         (tmp_path / name / "injector").mkdir(parents=True)
-    program = "import sys; from nemesis.injector.leftovers import clean; clean(sys.argv[1], force=True)"
+    program = "import sys; from onethrone.nemesis.injector.leftovers import clean; clean(sys.argv[1], force=True)"
     subprocess.run(["unshare", "--net", sys.executable, "-c", program, tmp_path], check=True, timeout=120)
     assert [path.name for path in tmp_path.iterdir()] == ["app"]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
+from onethrone.checker.history import read
 
 ROOT = Path(__file__).parents[2]
 QUEUES = 3
@@ -49,7 +49,7 @@ def run(environment: dict[str, str], tmp_path_factory: pytest.TempPathFactory) -
     folder = tmp_path_factory.mktemp("rabbitmq")
     (folder / "schedule.json").write_text(json.dumps(SCHEDULE))
     (folder / "plan.toml").write_text(PLAN)
-    command = [sys.executable, "-c", "from harness.cli import main; main()", "run", "--plan", "plan.toml"]
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--plan", "plan.toml"]
     done = subprocess.run(
         command, cwd=folder, env=environment, capture_output=True, text=True, timeout=800, check=False
     )

@@ -10,22 +10,22 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
-from checker.verdict import check
-from harness.hosts import reach
-from harness.hosts.cluster import Cluster, cluster
-from harness.hosts.provision.base import Hosts
-from harness.hosts.provision.lab import Lab
-from harness.hosts.reach import Reach
-from harness.hosts.ssh.remote import Remote
-from harness.plan.hosts import HostsPlan
-from harness.plan.schema import Plan, system_of
-from harness.systems.base import ServerPort
-from harness.systems.zookeeper.settings import ZooKeeperSettings
-from harness.watch.progress import Progress
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts import reach
+from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.reach import Reach
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.runs.cluster import Cluster, cluster
+from onethrone.harness.systems.base import ServerPort
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from tests.lab import sudoers
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 ROOT = Path(__file__).resolve().parents[2]
 NAMES = ("n1", "n2", "n3")
 PORTS = (ServerPort(2888), ServerPort(3888), ServerPort(2181, peers=False))

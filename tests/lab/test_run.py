@@ -16,14 +16,14 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import Op, read
-from checker.verdict import check
-from harness.hosts.provision.lab import Lab
+from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import check
+from onethrone.harness.hosts.provision.lab import Lab
 from tests.ending import until_it_ends
 from tests.journeys.record import unpack
 
 SCHEDULES = Path(__file__).with_name("schedules")
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
 def onethrone(*words: str | Path, timeout_s: float = 240) -> subprocess.CompletedProcess[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from checker.history import read
+from onethrone.checker.history import read
 from tests.lab.test_run import SCHEDULES, onethrone, run_of
 
 

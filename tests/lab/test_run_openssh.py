@@ -10,7 +10,7 @@ import time
 from collections import Counter
 from pathlib import Path
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTS = ["n1", "n2", "n3"]
 
 

@@ -6,10 +6,10 @@ import sys
 import termios
 from pathlib import Path
 
-from checker.history import read
+from onethrone.checker.history import read
 from tests.terminal import Terminal
 
-RUN = [sys.executable, "-c", "from harness.cli import main; main()", "run", "--hosts", "lab:3", "--seed", "7"]
+RUN = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--hosts", "lab:3", "--seed", "7"]
 
 
 def test_a_run_is_seen_and_ctrl_c_leaves_the_terminal_as_it_was(tmp_path: Path) -> None:

@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from harness import unexpected
-from harness.hosts.archive import build
-from harness.hosts.cluster import connected
-from harness.hosts.injectors import Injectors
-from harness.hosts.provision.lab import Lab
-from harness.hosts.root import SharedFolder
-from harness.hosts.ssh.remote import QUICK_S, SLOWNESS_MAX, Remote
-from nemesis.injector.deeds import ASKING_S
+from onethrone.harness import unexpected
+from onethrone.harness.common.archive import build
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.root import SharedFolder
+from onethrone.harness.hosts.ssh.remote import QUICK_S, SLOWNESS_MAX, Remote
+from onethrone.harness.runs.cluster import connected
+from onethrone.nemesis.injector.deeds import ASKING_S
 from tests.harness.deadlines import stopped
 from tests.harness.sshd import Sshd
 from tests.lab.injected import DIRECTORY, wait_for
@@ -48,7 +48,7 @@ def test_a_slow_host_has_more_time_for_each_step_and_the_same_lease() -> None:
 
 def test_the_injector_of_a_slow_host_waits_longer_for_its_first_word() -> None:
     with Lab.up(1) as lab, Remote("n1", lab.ssh_config) as remote:
-        remote.put(build("nemesis.injector", compiled=True), f"{DIRECTORY}/pyz")
+        remote.put(build("onethrone.nemesis.injector", compiled=True), f"{DIRECTORY}/pyz")
         remote.run(f"cd {DIRECTORY} && python3 pyz serve --dir . --lease 0.5 --slowness 100 && sleep 1.5 && ls socket")
 
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from harness import HostError
-from harness.hosts.check import HostReport, check_hosts
-from harness.hosts.provision.lab import Lab
-from harness.hosts.root import SUDO, SharedFolder
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness import HostError
+from onethrone.harness.hosts.check import HostReport, check_hosts
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.root import SUDO, SharedFolder
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.lab import sudoers
 from tests.lab.sudoers import NOISY, RULE, USER, give_user
 from tests.lab.test_run import onethrone

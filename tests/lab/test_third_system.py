@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from checker.history import read
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
+from onethrone.checker.history import read
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
 
 ROOT = Path(__file__).parents[2]
 NAME = "tests.toys.claimant:Claimant"
@@ -20,7 +20,15 @@ NAME = "tests.toys.claimant:Claimant"
 
 def run(folder: Path, code: int, *words: str) -> dict[str, Any]:
     """A run of 20 s, and what `--json` says of it."""
-    command = [sys.executable, "-c", "from harness.cli import main; main()", "run", "--hosts", "lab:3", "--json"]
+    command = [
+        sys.executable,
+        "-c",
+        "from onethrone.harness.cli import main; main()",
+        "run",
+        "--hosts",
+        "lab:3",
+        "--json",
+    ]
     ended = subprocess.run(
         [*command, "--seed", "5", "--results", str(folder), *words],
         cwd=ROOT, capture_output=True, text=True, timeout=240, check=False,

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from checker.history import Op, read
+from onethrone.checker.history import Op, read
 from tests.lab.injected import DEADLINE_S, DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 from tests.lab.test_injector_life import IDLE, nothing_is_left
 from tests.lab.test_run import SCHEDULES, onethrone, run_of

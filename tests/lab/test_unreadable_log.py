@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from checker.history import read
-from checker.verdict import check
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
 from tests.lab.test_run import onethrone
 
 SYSTEM = r"""

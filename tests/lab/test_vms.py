@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
+from onethrone.checker.history import read
 from tests.lab.test_run import SCHEDULES, onethrone, run_of
 
 pytestmark = [pytest.mark.vms, pytest.mark.timeout(900)]

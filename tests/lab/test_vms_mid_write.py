@@ -14,14 +14,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import HostError
-from harness.hosts.archive import build
-from harness.hosts.boots import DEADLINE_S, boot_id
-from harness.hosts.outside.command import POWER_OFF, POWER_ON, PowerOverHosts
-from harness.hosts.provision import registry
-from harness.hosts.ssh.remote import Remote
-from harness.workloads.base import ClientError, RegisterClient
-from harness.workloads.zookeeper import ZooKeeperClients
+from onethrone.harness import HostError
+from onethrone.harness.common.archive import build
+from onethrone.harness.hosts.boots import DEADLINE_S, boot_id
+from onethrone.harness.hosts.outside.command import POWER_OFF, POWER_ON, PowerOverHosts
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.workloads.base import ClientError, RegisterClient
+from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from tests.lab.test_run import until
 
 pytestmark = [pytest.mark.vms, pytest.mark.timeout(3600)]
@@ -110,7 +110,7 @@ def lone_server(options: str = "") -> Iterator[LoneServer]:
         assert made.outside is not None
         with Remote("n1", made.ssh_config, connect_deadline_s=60) as remote, PowerOverHosts(made.outside, 300) as power:
             for name, content in (
-                ("node.pyz", build("node", compiled=True)),
+                ("node.pyz", build("onethrone.node", compiled=True)),
                 ("zoo.cfg", CONFIG.encode()),
                 ("data/myid", b"1"),
             ):

@@ -10,17 +10,17 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from harness.hosts import own_clock
-from harness.hosts.boots import await_boot, boot_id
-from harness.hosts.check import check_hosts
-from harness.hosts.injector_client import ARCHIVE, Injector
-from harness.hosts.injectors import Injectors
-from harness.hosts.leftovers import clean
-from harness.hosts.outside.command import PowerOverHosts, status
-from harness.hosts.provision import registry
-from harness.hosts.provision.base import Hosts
-from harness.hosts.root import SharedFolder
-from harness.hosts.ssh.remote import Remote
+from onethrone.harness.hosts import own_clock
+from onethrone.harness.hosts.boots import await_boot, boot_id
+from onethrone.harness.hosts.check import check_hosts
+from onethrone.harness.hosts.injector_client import ARCHIVE, Injector
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.leftovers import clean
+from onethrone.harness.hosts.outside.command import PowerOverHosts, status
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.root import SharedFolder
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.lab.test_run import until
 
 pytestmark = [pytest.mark.vms, pytest.mark.timeout(900)]
@@ -188,7 +188,8 @@ def test_a_disk_that_hangs_holds_up_no_other_request_and_its_lie_is_in_doubt(rem
     injector.request("start", 60, server={"argv": ["sleep", "1000"]}).expect()
 
     def suspend(flags: int) -> None:
-        code = f"from nemesis.injector import device_mapper as dm; dm._call(dm._SUSPEND, '{disk}-failing', {flags})"
+        code = "from onethrone.nemesis.injector import device_mapper as dm; "
+        code += f"dm._call(dm._SUSPEND, '{disk}-failing', {flags})"
         remote.run(["env", f"PYTHONPATH={RUN}/injector/{ARCHIVE}", "python3", "-c", code])
 
     def has_given_up() -> bool:

@@ -18,12 +18,12 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from checker.history import Op, read
-from checker.verdict import check
-from harness.hosts.host_clock import DRIFT
-from harness.hosts.provision import registry
-from harness.hosts.provision.base import Hosts
-from harness.hosts.ssh.remote import Remote
+from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import check
+from onethrone.harness.hosts.host_clock import DRIFT
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.ssh.remote import Remote
 from tests.lab.test_run import onethrone, run_of
 from tests.lab.test_vms_one import left
 

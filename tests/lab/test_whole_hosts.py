@@ -13,16 +13,16 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
-from harness import HostError
-from harness.hosts.cluster import Cluster
-from harness.hosts.outside.command import FREEZE, POWER_OFF, POWER_ON, THAW, PowerOverHosts, abilities, status
-from harness.hosts.provision import registry
-from harness.hosts.provision.base import Hosts, Outside
-from harness.hosts.provision.lab import Lab
-from harness.runs import whole_hosts
-from harness.runs.whole_hosts import WholeHosts
-from nemesis.faults import Order
+from onethrone.checker.history import read
+from onethrone.harness import HostError
+from onethrone.harness.hosts.outside.command import FREEZE, POWER_OFF, POWER_ON, THAW, PowerOverHosts, abilities, status
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.provision.base import Hosts, Outside
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.runs import whole_hosts
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.whole_hosts import WholeHosts
+from onethrone.nemesis.faults import Order
 from tests.lab.injected import RUNNING, STOP, ensemble
 
 SWITCH = """\
@@ -83,7 +83,8 @@ def test_a_frozen_host_stands_still_and_what_was_stopped_before_stays_stopped_wh
 def test_what_a_controller_leaves_frozen_goes_on_when_it_is_killed_or_silent(hosts: Hosts, how: signal.Signals) -> None:
     assert hosts.outside is not None
     program = (
-        "import sys, time; from harness.hosts.outside.command import *; from harness.hosts.provision.base import *\n"
+        "import sys, time; from onethrone.harness.hosts.outside.command import *\n"
+        "from onethrone.harness.hosts.provision.base import *\n"
         "PowerOverHosts(Outside(tuple(sys.argv[1:])), 3).do(FREEZE, 'n2'); print('frozen', flush=True); time.sleep(600)"
     )
     command = [sys.executable, "-c", program, *hosts.outside.command]
@@ -198,7 +199,7 @@ def test_a_host_that_lost_its_power_comes_back_in_the_run_and_serves_again(hosts
         f"[hosts]\nnames = ['n1', 'n2', 'n3']\nssh_config = '{hosts.ssh_config}'\noutside = '{tmp_path}/switch'\n"
         "[nemesis]\nschedule = 'schedule.json'\n"
     )
-    onethrone = [sys.executable, "-c", "from harness.cli import main; main()"]
+    onethrone = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
     words = ["run", "--plan", str(tmp_path / "plan.toml"), "--results", str(tmp_path / "results")]
     run = subprocess.run([*onethrone, *words], capture_output=True, text=True, timeout=280, check=False)
     assert run.returncode in (0, 2), run.stdout + run.stderr  # a busy machine may prove too little

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from checker.history import read
-from checker.verdict import Verdict, check
-from harness.plan.file import load
-from harness.results.recorder import Recorder
-from harness.results.run_op import run_value
-from harness.systems import registry
-from harness.systems.base import Ensemble, Place, Said
+from onethrone.checker.history import read
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness.plan.file import load
+from onethrone.harness.results.recorder import Recorder
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Ensemble, Place, Said
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/writing-a-system.md").read_text()
@@ -33,7 +33,7 @@ COMMANDS = [line[2:] for line in WALK.splitlines() if line.startswith("$ onethro
 def onethrone(folder: Path, command: str) -> subprocess.CompletedProcess[str]:
     """A command of the page, in a folder that has the file of the page."""
     words = shlex.split(command)[1:]
-    program = [sys.executable, "-c", "from harness.cli import main; main()", *words]
+    program = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *words]
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     return subprocess.run(
         program, cwd=folder, env=environment, capture_output=True, text=True, timeout=240, check=False

@@ -17,15 +17,23 @@ from typing import Any
 
 import pytest
 
-from checker.history import Op, read
-from harness.hosts.provision.lab import Lab
-from harness.systems.zookeeper.release import DEBIAN
-from harness.systems.zookeeper.txn_log import transactions
+from onethrone.checker.history import Op, read
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.systems.zookeeper.release import DEBIAN
+from onethrone.harness.systems.zookeeper.txn_log import transactions
 from tests.checker.referee import judge
 from tests.checker.referee_case import INVALID
 from tests.lab.injected import STALL
 
-COMMAND = [sys.executable, "-c", "from harness.cli import main; main()", "run", "--system", "zookeeper", "--json"]
+COMMAND = [
+    sys.executable,
+    "-c",
+    "from onethrone.harness.cli import main; main()",
+    "run",
+    "--system",
+    "zookeeper",
+    "--json",
+]
 """It is Debian's ZooKeeper, given as the jars of a release."""
 PROCESSOR = "the processor"
 

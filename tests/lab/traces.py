@@ -17,7 +17,7 @@ DEADLINE_S = 60
 
 CREATOR = """
 import subprocess, sys
-from harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.provision.lab import Lab
 lab = Lab.up(3, sys.argv[1], ephemeral=sys.argv[2] == "ephemeral")
 # Somebody is logged in, and something runs on a host that belongs to no session.
 stays = "setsid sleep 1000 >/dev/null 2>&1 </dev/null &"
@@ -99,7 +99,7 @@ def end(way: str, creator: "subprocess.Popen[str]", warden: int, directory: Path
         for pid in (*children_of(warden), warden):
             os.kill(pid, signal.SIGKILL)
         reap()
-        from harness.hosts.provision.lab import end as end_lab
+        from onethrone.harness.hosts.provision.lab import end as end_lab
 
         end_lab(directory)
     if way.startswith("kill ") and way != "kill the creator":

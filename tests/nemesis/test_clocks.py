@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from nemesis.injector import clocks
-from nemesis.injector.clocks import SECOND, FakeClock, library_start
+from onethrone.nemesis.injector import clocks
+from onethrone.nemesis.injector.clocks import SECOND, FakeClock, library_start
 
 
 def test_the_librarys_start_is_not_known_before_the_library_has_written_it(tmp_path: Path) -> None:

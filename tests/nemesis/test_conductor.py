@@ -9,12 +9,23 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import nemesis.conductor
-from nemesis.conductor import UNDO_TRIES, Arm, Conductor, Dispatch, Due, HostAnswer, Note, Retry, StopAfter, ToDo
-from nemesis.faults import Fault
-from nemesis.schedule import Schedule
-from nemesis.storm import draw
-from nemesis.targets import View
+import onethrone.nemesis.conductor
+from onethrone.nemesis.conductor import (
+    UNDO_TRIES,
+    Arm,
+    Conductor,
+    Dispatch,
+    Due,
+    HostAnswer,
+    Note,
+    Retry,
+    StopAfter,
+    ToDo,
+)
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.storm import draw
+from onethrone.nemesis.targets import View
 
 VIEW = View(servers=("n1", "n2", "n3"), leader="n2")
 YES = HostAnswer(True, {"gone": True}, began=5)
@@ -208,8 +219,8 @@ def test_at_one_instant_first_come_the_stops_then_the_phase_then_the_starts() ->
 
 
 def test_the_example_in_its_docstring_is_true() -> None:
-    assert doctest.testmod(nemesis.conductor).attempted
-    assert not doctest.testmod(nemesis.conductor).failed
+    assert doctest.testmod(onethrone.nemesis.conductor).attempted
+    assert not doctest.testmod(onethrone.nemesis.conductor).failed
 
 
 ANSWERS = st.sampled_from([YES, YES, YES, NO, NOBODY_KNOWS])

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from nemesis.injector import disks, inotify
-from nemesis.injector.disks import WatchedDisks
-from nemesis.injector.errors import Refused
+from onethrone.nemesis.injector import disks, inotify
+from onethrone.nemesis.injector.disks import WatchedDisks
+from onethrone.nemesis.injector.errors import Refused
 
 
 class Watched:

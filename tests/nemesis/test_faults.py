@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from nemesis.faults import KINDS, Fault, FaultError, Resolved, apart, catalogue, check, resolve
-from nemesis.targets import View
+from onethrone.nemesis.faults import KINDS, Fault, FaultError, Resolved, apart, catalogue, check, resolve
+from onethrone.nemesis.targets import View
 
 VIEW = View(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n1",))
 ADDRESSES = {"n1": ["10.0.0.1"], "n2": ["10.0.0.2", "fd00::2"], "n3": ["10.0.0.3"]}
@@ -153,7 +153,7 @@ def test_every_kind_says_what_it_does_and_names_an_ability_that_hosts_are_asked_
 
 def test_the_page_on_faults_is_what_the_code_says() -> None:
     page = Path(__file__).parents[2] / "docs" / "faults.md"
-    assert page.read_text(encoding="utf-8") == catalogue(), "run: python -m nemesis.faults > docs/faults.md"
+    assert page.read_text(encoding="utf-8") == catalogue(), "run: python -m onethrone.nemesis.faults > docs/faults.md"
 
 
 def test_the_page_on_hosts_names_for_each_ability_the_faults_that_need_it() -> None:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from nemesis import grudges
+from onethrone.nemesis import grudges
 
 SERVERS = st.integers(2, 9).map(lambda count: [f"n{index}" for index in range(1, count + 1)])
 SEEDS = st.integers(0, 2**32)

@@ -7,13 +7,13 @@ import itertools
 import msgspec
 import pytest
 
-from nemesis import storm
-from nemesis.conductor import START, STOP, Conductor, Dispatch, Due, HostAnswer, Note
-from nemesis.faults import KINDS, Fault, When, resolve
-from nemesis.grudges import AIMED
-from nemesis.limits import NO_LIMITS, Limits, broken, within
-from nemesis.schedule import Schedule
-from nemesis.targets import View, pick, rng_of
+from onethrone.nemesis import storm
+from onethrone.nemesis.conductor import START, STOP, Conductor, Dispatch, Due, HostAnswer, Note
+from onethrone.nemesis.faults import KINDS, Fault, When, resolve
+from onethrone.nemesis.grudges import AIMED
+from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, within
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.targets import View, pick, rng_of
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from nemesis.injector.disk_deeds import DiskDeed
-from nemesis.injector.errors import Refused
-from nemesis.injector.host import Host
-from nemesis.injector.mapped import MappedDisk, remove
+from onethrone.nemesis.injector.disk_deeds import DiskDeed
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.mapped import MappedDisk, remove
 
 
 def test_a_disk_is_as_slow_as_all_faults_in_force_make_it_and_fails_while_one_lets_it_fail() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from nemesis.injector.retries import LINES_MAX, later
+from onethrone.nemesis.injector.retries import LINES_MAX, later
 
 TCP = """\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode

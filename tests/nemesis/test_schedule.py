@@ -13,10 +13,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from nemesis import schedule as schedules
-from nemesis.faults import KINDS, Fault, Kind, check
-from nemesis.schedule import Schedule, ScheduleError, parse
-from nemesis.storm import LONG_MAX_S, LONG_MIN_S, draw, for_good
+from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.faults import KINDS, Fault, Kind, check
+from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.storm import LONG_MAX_S, LONG_MIN_S, draw, for_good
 
 NETEM = ("nft", "tbf", "frames", "faketime", "netem", "dup")
 
@@ -88,7 +88,7 @@ def test_the_leader_is_cut_off_for_all_of_act_one_where_partitions_are_allowed(s
 
 
 def test_the_same_seed_draws_the_same_in_another_process_and_another_seed_another() -> None:
-    script = "from nemesis.storm import draw; print(draw(7, 5).to_json())"
+    script = "from onethrone.nemesis.storm import draw; print(draw(7, 5).to_json())"
     texts = {
         subprocess.run(
             [sys.executable, "-c", script],

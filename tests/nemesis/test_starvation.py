@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from nemesis.injector.starvation import LATE_S, PERIOD_S, RECOVERED_S, Wakes
+from onethrone.nemesis.injector.starvation import LATE_S, PERIOD_S, RECOVERED_S, Wakes
 
 MS = 1_000_000
 IN_TIME = round(PERIOD_S * 1000)

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from nemesis.targets import WORDS, Targets, View, pick, rng_of
+from onethrone.nemesis.targets import WORDS, Targets, View, pick, rng_of
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 VIEW = View(servers=FIVE, leader="n3", elected="n4", previous_leaders=("n2", "n1"))
@@ -95,7 +95,7 @@ def test_an_unknown_word_names_those_that_there_are() -> None:
 
 
 def test_the_same_seed_and_fault_choose_the_same_in_another_process() -> None:
-    script = "from nemesis.targets import *; print(rng_of(7, 'f4').random(), rng_of(7, 'f5').random())"
+    script = "from onethrone.nemesis.targets import *; print(rng_of(7, 'f4').random(), rng_of(7, 'f5').random())"
     runs = {
         subprocess.run(
             [sys.executable, "-c", script],

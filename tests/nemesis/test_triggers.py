@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from nemesis.conductor import Arm, Conductor, Dispatch, HostAnswer, Note, StopAfter, ToDo
-from nemesis.faults import Fault, FaultError, When, check
-from nemesis.injector.errors import Refused
-from nemesis.injector.triggers import Triggers
-from nemesis.schedule import Schedule, ScheduleError, parse
-from nemesis.storm import draw
-from nemesis.targets import View
+from onethrone.nemesis.conductor import Arm, Conductor, Dispatch, HostAnswer, Note, StopAfter, ToDo
+from onethrone.nemesis.faults import Fault, FaultError, When, check
+from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.triggers import Triggers
+from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.storm import draw
+from onethrone.nemesis.targets import View
 
 VIEW = View(servers=("n1", "n2", "n3"), leader="n2")
 ELECTED = When("elected", within_s=2.0)

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from nemesis.injector import abilities, guardian, wall_clock
-from nemesis.injector.errors import Refused, Unsure
-from nemesis.injector.host import Host
-from nemesis.injector.operations import Operations
+from onethrone.nemesis.injector import abilities, guardian, wall_clock
+from onethrone.nemesis.injector.errors import Refused, Unsure
+from onethrone.nemesis.injector.host import Host
+from onethrone.nemesis.injector.operations import Operations
 
 SECOND = 10**9
 HOUR_MS = 3_600_000

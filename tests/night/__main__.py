@@ -30,11 +30,11 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-from harness.campaign import journal
-from harness.campaign import outcome as outcomes
-from harness.campaign.host_run import run_folder
-from harness.hosts import consent
-from harness.runs import signals
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.host_run import run_folder
+from onethrone.harness.common import signals
+from onethrone.harness.runs import consent
 from tests.night.lab_place import ONETHRONE, LabPlace, in_namespaces, words_of, write_config
 from tests.night.table import LEASE_S, WAYS, Broken, Hit, SeenRun, Way, deviations
 

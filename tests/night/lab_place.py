@@ -18,9 +18,9 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from harness.hosts.provision.lab import Lab
+from onethrone.harness.hosts.provision.lab import Lab
 
-ONETHRONE = [sys.executable, "-c", "from harness.cli import main; main()"]
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTS = 3
 VICTIM = "n2"
 RUNS_HERE = "/var/lib/onethrone"

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.protocol.core import BROADCAST
-from node.protocol.messages import LEADING
-from node.protocol.server import Server
+from onethrone.node.protocol.core import BROADCAST
+from onethrone.node.protocol.messages import LEADING
+from onethrone.node.protocol.server import Server
 from tests.node.promises import Broken
 from tests.node.world import SECOND, SmallWorld
 

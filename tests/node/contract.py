@@ -18,17 +18,17 @@ from operator import attrgetter
 from types import UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
-from harness.simulator.marks import known
-from node.protocol.connections import Peer, Pending
-from node.protocol.core import BROADCAST, DISCOVERY, ELECTION_PHASE, SYNCHRONIZATION
-from node.protocol.events import Dial, Effect, HangUp, Log, Reached, Reply, Report, Send, SetTimer
-from node.protocol.following import Learning
-from node.protocol.leadership import Leading
-from node.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Txn, Value
-from node.protocol.server import Server
-from node.protocol.votes import Ballot, Vote
-from node.wire import frames
-from node.wire.packets import CREATE, CREATE2
+from onethrone.harness.simulator.marks import known
+from onethrone.node.protocol.connections import Peer, Pending
+from onethrone.node.protocol.core import BROADCAST, DISCOVERY, ELECTION_PHASE, SYNCHRONIZATION
+from onethrone.node.protocol.events import Dial, Effect, HangUp, Log, Reached, Reply, Report, Send, SetTimer
+from onethrone.node.protocol.following import Learning
+from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Txn, Value
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Ballot, Vote
+from onethrone.node.wire import frames
+from onethrone.node.wire.packets import CREATE, CREATE2
 
 
 class ServerFields:

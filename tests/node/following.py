@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.protocol.events import (
+from onethrone.node.protocol.events import (
     Dial,
     Durable,
     Effect,
 )
-from node.protocol.messages import (
+from onethrone.node.protocol.messages import (
     DIFF,
     FOLLOWING,
     LEADERINFO,
@@ -16,7 +16,7 @@ from node.protocol.messages import (
     QUORUM,
     UPTODATE,
 )
-from node.wire import packets
+from onethrone.node.wire import packets
 from tests.node.probe import Probe, durable, txn, z
 
 

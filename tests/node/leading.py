@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.protocol.events import ClientRequest, Durable, Effect
-from node.protocol.messages import ACK, LEADING, QuorumPacket
-from node.wire import packets
+from onethrone.node.protocol.events import ClientRequest, Durable, Effect
+from onethrone.node.protocol.messages import ACK, LEADING, QuorumPacket
+from onethrone.node.wire import packets
 from tests.node.probe import Probe, durable, z
 
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.protocol.core import MS
-from node.protocol.events import (
+from onethrone.node.protocol.core import MS
+from onethrone.node.protocol.events import (
     Accepted,
     AppendTxns,
     Connected,
@@ -30,9 +30,9 @@ from node.protocol.events import (
     TimerDue,
     TruncateLog,
 )
-from node.protocol.messages import ELECTION, LOOKING, QUORUM, InitialMessage, Notification, QuorumPacket, Txn
-from node.protocol.server import Server
-from node.wire import packets
+from onethrone.node.protocol.messages import ELECTION, LOOKING, QUORUM, InitialMessage, Notification, QuorumPacket, Txn
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire import packets
 from tests.node.contract import Ledger
 from tests.node.world import configs
 

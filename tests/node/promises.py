@@ -12,10 +12,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from node.protocol.core import epoch_of
-from node.protocol.events import AppendTxns, Effect, Report, StoreEpoch, StoreSnapshot
-from node.protocol.messages import Txn
-from node.protocol.server import Server
+from onethrone.node.protocol.core import epoch_of
+from onethrone.node.protocol.events import AppendTxns, Effect, Report, StoreEpoch, StoreSnapshot
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.protocol.server import Server
 
 
 class Broken(AssertionError):

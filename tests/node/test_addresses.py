@@ -19,14 +19,14 @@ from typing import Any
 
 import pytest
 
-from node.agent import addresses
-from node.agent.addresses import ResolvedAddress, Resolver
-from node.agent.agent import EXIT_OK, EXIT_PORT, Agent, EventsFile
-from node.agent.links import Links
-from node.config import Config, Member
-from node.protocol.events import Connected, Dial, Event, Lost
-from node.protocol.messages import ELECTION, QUORUM
-from node.protocol.server import Server
+from onethrone.node.agent import addresses
+from onethrone.node.agent.addresses import ResolvedAddress, Resolver
+from onethrone.node.agent.agent import EXIT_OK, EXIT_PORT, Agent, EventsFile
+from onethrone.node.agent.links import Links
+from onethrone.node.config import Config, Member
+from onethrone.node.protocol.events import Connected, Dial, Event, Lost
+from onethrone.node.protocol.messages import ELECTION, QUORUM
+from onethrone.node.protocol.server import Server
 from tests.addresses import network
 
 DEADLINE_S = 60.0

@@ -12,17 +12,17 @@ from pathlib import Path
 
 import pytest
 
-from harness.workloads.base import Failed, Unknown
-from harness.workloads.zookeeper import ZooKeeperClient
-from node.agent.agent import Agent, EventsFile
-from node.agent.journal import Journal, JournalStep, Start, digest, read, repeat
-from node.agent.storage import Storage
-from node.config import Config, Member
-from node.protocol.events import Accepted, Event, Received
-from node.protocol.messages import InitialMessage
-from node.protocol.server import Server
-from node.wire import packets
-from node.wire.frames import V1, encode
+from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient
+from onethrone.node.agent.agent import Agent, EventsFile
+from onethrone.node.agent.journal import Journal, JournalStep, Start, digest, read, repeat
+from onethrone.node.agent.storage import Storage
+from onethrone.node.config import Config, Member
+from onethrone.node.protocol.events import Accepted, Event, Received
+from onethrone.node.protocol.messages import InitialMessage
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire import packets
+from onethrone.node.wire.frames import V1, encode
 from tests.addresses import network
 from tests.ensembles import Servers
 

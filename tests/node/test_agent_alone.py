@@ -16,10 +16,10 @@ from typing import Any
 
 import pytest
 
-from harness.hosts.archive import build
-from harness.workloads.base import Failed, Unknown
-from harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
-from nemesis.injector import abilities, linux
+from onethrone.harness.common.archive import build
+from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
+from onethrone.nemesis.injector import abilities, linux
 from tests.addresses import network
 
 DEADLINE_S = 90.0
@@ -33,7 +33,7 @@ class One:
         self.address = f"{network()}.1"
         self.client = (self.address, 22181)
         self.archive = folder / "onethrone-node.pyz"
-        self.archive.write_bytes(build("node"))
+        self.archive.write_bytes(build("onethrone.node"))
         (folder / "myid").write_text("1\n")
         self.config = folder / "zoo.cfg"
         self.config.write_text(

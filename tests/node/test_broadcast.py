@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from node.protocol import broadcast
-from node.protocol.events import AppendTxns, ClientRequest, Log, Reached, Reply, StoreSnapshot
-from node.protocol.messages import (
+from onethrone.node.protocol import broadcast
+from onethrone.node.protocol.events import AppendTxns, ClientRequest, Log, Reached, Reply, StoreSnapshot
+from onethrone.node.protocol.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -20,7 +20,7 @@ from node.protocol.messages import (
     QuorumPacket,
     Txn,
 )
-from node.wire import packets
+from onethrone.node.wire import packets
 from tests.node.leading import create, elected, serving, types
 from tests.node.probe import shape, z
 

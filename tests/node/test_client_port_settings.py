@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from harness.workloads.zookeeper import ZooKeeperClient
-from node.wire import jute, packets
+from onethrone.harness.workloads.zookeeper import ZooKeeperClient
+from onethrone.node.wire import jute, packets
 from tests.ensembles import Servers
 from tests.node.test_hostile_load import answers, create, request, session
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.agent.complaints import BURST, MAX_LENGTH, WINDOW_S, Complaints
+from onethrone.node.agent.complaints import BURST, MAX_LENGTH, WINDOW_S, Complaints
 
 
 def test_warnings_over_the_budget_are_counted_and_the_count_is_said_when_the_window_ends() -> None:

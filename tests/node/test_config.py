@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.config import OBSERVER, Config, Member
-from node.properties import ConfigError
-from node.zoo_cfg import load
+from onethrone.node.config import OBSERVER, Config, Member
+from onethrone.node.properties import ConfigError
+from onethrone.node.zoo_cfg import load
 from tests.addresses import network
 
 THREE = "server.1=n1:2888:3888\nserver.2=n2:2888:3888:participant\nserver.3=n3:2888:3888\n"
@@ -250,7 +250,7 @@ def test_a_damaged_file_ends_the_server_with_254_and_one_sentence(
     config = write(tmp_path, f"clientPort=0\nserver.1={network()}.1:2888:3888\n")
     (tmp_path / "version-2").mkdir()
     (tmp_path / path).write_bytes(content)
-    command = [sys.executable, "-m", "node", "serve", "--config", str(config)]
+    command = [sys.executable, "-m", "onethrone.node", "serve", "--config", str(config)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 254
     assert says in done.stderr

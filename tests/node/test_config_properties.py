@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.properties import INT, LONG, ConfigError, escaped, number, parse, split, trim
+from onethrone.node.properties import INT, LONG, ConfigError, escaped, number, parse, split, trim
 
 
 def read(data: bytes) -> dict[str, str]:

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import pytest
 
-from node.protocol.core import MS
-from node.protocol.events import Connected, Dial, Effect, HangUp, Lost, Received, Send
-from node.protocol.messages import ELECTION, FOLLOWING, LEADING, LOOKING, QUORUM, InitialMessage, Notification
+from onethrone.node.protocol.core import MS
+from onethrone.node.protocol.events import Connected, Dial, Effect, HangUp, Lost, Received, Send
+from onethrone.node.protocol.messages import ELECTION, FOLLOWING, LEADING, LOOKING, QUORUM, InitialMessage, Notification
 from tests.node.probe import Probe
 
 

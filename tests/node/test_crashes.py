@@ -7,10 +7,10 @@ from itertools import pairwise
 
 import pytest
 
-from node.agent.storage import ACCEPTED, CURRENT, Disk
-from node.protocol.core import SYNCHRONIZATION
-from node.protocol.events import Durable, StoreSnapshot
-from node.wire import packets
+from onethrone.node.agent.storage import ACCEPTED, CURRENT, Disk
+from onethrone.node.protocol.core import SYNCHRONIZATION
+from onethrone.node.protocol.events import Durable, StoreSnapshot
+from onethrone.node.wire import packets
 from tests.node.chaos import CONVERGENCE_S
 from tests.node.probe import txn, z
 from tests.node.world import SmallWorld, established

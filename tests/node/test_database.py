@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.protocol.database import Database
-from node.protocol.events import Durable
-from node.protocol.messages import Txn
-from node.wire import packets
+from onethrone.node.protocol.database import Database
+from onethrone.node.protocol.events import Durable
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.wire import packets
 from tests.node.probe import durable, txn, z
 
 LOG = (z(1, 1), z(1, 2), z(2, 1))

@@ -5,25 +5,25 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import node.agent.addresses
-import node.agent.links
-import node.agent.storage
-import node.properties
-import node.protocol.database
-import node.protocol.quorums
-import node.protocol.server
-import node.zoo_cfg
+import onethrone.node.agent.addresses
+import onethrone.node.agent.links
+import onethrone.node.agent.storage
+import onethrone.node.properties
+import onethrone.node.protocol.database
+import onethrone.node.protocol.quorums
+import onethrone.node.protocol.server
+import onethrone.node.zoo_cfg
 
 PLACES = {
-    "Database": node.protocol.database.Database,
-    "Hierarchical": node.protocol.quorums.Hierarchical,
-    "Server": node.protocol.server.Server,
-    "storage": node.agent.storage,
-    "addresses": node.agent.addresses,
-    "Link": node.agent.links.Link,
-    "Resolver": node.agent.addresses.Resolver,
-    "properties": node.properties,
-    "zoo_cfg": node.zoo_cfg,
+    "Database": onethrone.node.protocol.database.Database,
+    "Hierarchical": onethrone.node.protocol.quorums.Hierarchical,
+    "Server": onethrone.node.protocol.server.Server,
+    "storage": onethrone.node.agent.storage,
+    "addresses": onethrone.node.agent.addresses,
+    "Link": onethrone.node.agent.links.Link,
+    "Resolver": onethrone.node.agent.addresses.Resolver,
+    "properties": onethrone.node.properties,
+    "zoo_cfg": onethrone.node.zoo_cfg,
 }
 
 
@@ -34,4 +34,4 @@ def test_every_deviation_names_a_method_that_exists() -> None:
     assert len(names) > 30
     for name in names:
         place, _, attribute = name.rpartition(".")
-        assert hasattr(PLACES[place] if place else node.protocol.server.Server, attribute), name
+        assert hasattr(PLACES[place] if place else onethrone.node.protocol.server.Server, attribute), name

@@ -9,12 +9,12 @@ from itertools import pairwise
 
 import pytest
 
-from node.agent.storage import ACCEPTED, CURRENT
-from node.protocol.core import BROADCAST
-from node.protocol.events import Durable, Report, TimerDue
-from node.protocol.messages import LEADING, LOOKING, OBSERVING
-from node.protocol.server import Server
-from node.wire import packets
+from onethrone.node.agent.storage import ACCEPTED, CURRENT
+from onethrone.node.protocol.core import BROADCAST
+from onethrone.node.protocol.events import Durable, Report, TimerDue
+from onethrone.node.protocol.messages import LEADING, LOOKING, OBSERVING
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire import packets
 from tests.node.chaos import CONVERGENCE_S, Storm
 from tests.node.probe import txn, z
 from tests.node.world import SECOND, SmallWorld, established

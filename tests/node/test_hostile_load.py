@@ -21,10 +21,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.agent.complaints import BURST, MAX_LENGTH, WINDOW_S
-from node.agent.journal import JournalStep, digest, read, repeat
-from node.agent.links import MAX_CONFIG
-from node.protocol.messages import (
+from onethrone.node.agent.complaints import BURST, MAX_LENGTH, WINDOW_S
+from onethrone.node.agent.journal import JournalStep, digest, read, repeat
+from onethrone.node.agent.links import MAX_CONFIG
+from onethrone.node.protocol.messages import (
     ACK,
     ACKEPOCH,
     LEADERINFO,
@@ -36,8 +36,8 @@ from node.protocol.messages import (
     Notification,
     QuorumPacket,
 )
-from node.wire import packets
-from node.wire.frames import V1, QuorumDecoder, encode
+from onethrone.node.wire import packets
+from onethrone.node.wire.frames import V1, QuorumDecoder, encode
 from tests.ensembles import SETTINGS, Servers
 
 THREE = dict.fromkeys(("n1", "n2", "n3"), "onethrone")

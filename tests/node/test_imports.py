@@ -10,7 +10,7 @@ from pathlib import Path
 
 import networkx as nx
 
-import node
+from onethrone import node
 
 NODE = Path(node.__file__).parent
 MODULES = {
@@ -43,15 +43,19 @@ def test_node_imports_nothing_but_itself_and_the_standard_library() -> None:
 
 def test_the_core_imports_nothing_that_does_input_or_output() -> None:
     """A rule of the whole project: the core is (now, event) in, effects out."""
-    core = [module for module in MODULES if module.startswith("node.protocol.")]
+    core = [module for module in MODULES if module.startswith("onethrone.node.protocol.")]
     outside = {other for module in core for other in imported(module) if other not in MODULES}
     assert outside <= {"__future__", "bisect", "collections.abc", "dataclasses", "sys", "typing"}
 
 
 def test_leader_and_learner_know_nothing_of_each_other() -> None:
-    leading = {"node.protocol.leadership", "node.protocol.broadcast", "node.protocol.leading"}
-    assert not leading & set(imported("node.protocol.following"))
-    assert all("node.protocol.following" not in set(imported(module)) for module in leading)
+    leading = {
+        "onethrone.node.protocol.leadership",
+        "onethrone.node.protocol.broadcast",
+        "onethrone.node.protocol.leading",
+    }
+    assert not leading & set(imported("onethrone.node.protocol.following"))
+    assert all("onethrone.node.protocol.following" not in set(imported(module)) for module in leading)
 
 
 def test_no_two_classes_of_node_have_the_same_name() -> None:

@@ -13,12 +13,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from nemesis.injector import abilities
-from node.agent.journal import Entry, Journal, JournalError, JournalStep, Start, digest, read, repeat
-from node.agent.storage import STORAGE_EFFECTS, Disk
-from node.config import OBSERVER, Config, Member
-from node.protocol import events
-from node.protocol.events import (
+from onethrone.nemesis.injector import abilities
+from onethrone.node.agent.journal import Entry, Journal, JournalError, JournalStep, Start, digest, read, repeat
+from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk
+from onethrone.node.config import OBSERVER, Config, Member
+from onethrone.node.protocol import events
+from onethrone.node.protocol.events import (
     Accepted,
     ClientRequest,
     Connected,
@@ -34,9 +34,17 @@ from node.protocol.events import (
     StoreSnapshot,
     TimerDue,
 )
-from node.protocol.messages import ELECTION, PING, InitialMessage, Notification, QuorumPacket, SnapshotStream, Txn
-from node.protocol.server import Server
-from node.wire.packets import CreateRequest, encode_create_request
+from onethrone.node.protocol.messages import (
+    ELECTION,
+    PING,
+    InitialMessage,
+    Notification,
+    QuorumPacket,
+    SnapshotStream,
+    Txn,
+)
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire.packets import CreateRequest, encode_create_request
 
 EMPTY = Durable(0, 0, 0, b"", ())
 ALONE = Config(sid=1, members=(Member(1, "n1", 2888, 3888),), tick_ms=500)
@@ -128,7 +136,7 @@ def test_whether_the_host_has_booted_since_is_seen_under_libfaketime_too(preload
     Life(path).serve()
     os.utime(path, (1, 1))
     library = abilities.faketime_library() if preloaded else ""
-    program = f"from node.agent.journal import Journal; print(Journal({str(path)!r})._empty)"
+    program = f"from onethrone.node.agent.journal import Journal; print(Journal({str(path)!r})._empty)"
     environment = os.environ | {"LD_PRELOAD": library or "", "FAKETIME": "+0s"}
     said = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True)
     assert said.stdout == "True\n"
@@ -179,7 +187,7 @@ def test_a_crash_before_or_after_the_sync_that_appends_share_repeats(tmp_path: P
 def test_another_core_gives_another_digest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     life = Life(tmp_path / "journal")
     life.serve()
-    monkeypatch.setattr("node.protocol.election.FINALIZE_WAIT_MS", 201)
+    monkeypatch.setattr("onethrone.node.protocol.election.FINALIZE_WAIT_MS", 201)
     with pytest.raises(AssertionError):
         same(tmp_path / "journal")
 

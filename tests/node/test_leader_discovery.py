@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from node.protocol.core import MAX_EPOCH
-from node.protocol.events import StoreEpoch
-from node.protocol.leadership import MAX_EPOCH_JUMP
-from node.protocol.messages import (
+from onethrone.node.protocol.core import MAX_EPOCH
+from onethrone.node.protocol.events import StoreEpoch
+from onethrone.node.protocol.leadership import MAX_EPOCH_JUMP
+from onethrone.node.protocol.messages import (
     ACK,
     ACKEPOCH,
     DIFF,
@@ -23,7 +23,7 @@ from node.protocol.messages import (
     PING,
     QUORUM,
 )
-from node.wire import packets
+from onethrone.node.wire import packets
 from tests.node.leading import elected, serving, types
 from tests.node.probe import Probe, durable, shape, z
 

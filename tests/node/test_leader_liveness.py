@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.protocol.events import Received, TimerDue
-from node.protocol.messages import (
+from onethrone.node.protocol.events import Received, TimerDue
+from onethrone.node.protocol.messages import (
     ACK,
     LEADERINFO,
     LEADING,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.protocol.events import Durable, Send
-from node.protocol.messages import (
+from onethrone.node.protocol.events import Durable, Send
+from onethrone.node.protocol.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -21,7 +21,7 @@ from node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from node.wire import packets
+from onethrone.node.wire import packets
 from tests.node.leading import create, elected, serving, types
 from tests.node.probe import durable, txn, z
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.protocol import following as following_module
-from node.protocol.events import (
+from onethrone.node.protocol import following as following_module
+from onethrone.node.protocol.events import (
     AppendTxns,
     ClientRequest,
     Connected,
@@ -14,7 +14,7 @@ from node.protocol.events import (
     Reply,
     StoreSnapshot,
 )
-from node.protocol.messages import (
+from onethrone.node.protocol.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -32,8 +32,8 @@ from node.protocol.messages import (
     QuorumPacket,
     Txn,
 )
-from node.protocol.server import Server
-from node.wire import packets
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire import packets
 from tests.node.following import following, leader_dials, propose, serving
 from tests.node.probe import Probe, shape, txn, z
 from tests.node.world import configs

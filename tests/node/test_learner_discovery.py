@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from node.protocol.events import (
+from onethrone.node.protocol.events import (
     Lost,
     StoreEpoch,
 )
-from node.protocol.messages import (
+from onethrone.node.protocol.messages import (
     ACKEPOCH,
     DIFF,
     FOLLOWERINFO,
@@ -19,7 +19,7 @@ from node.protocol.messages import (
     PROPOSAL,
     UPTODATE,
 )
-from node.wire import packets
+from onethrone.node.wire import packets
 from tests.node.following import following, following_undialled, leader_dials
 from tests.node.probe import Probe, durable, shape, z
 

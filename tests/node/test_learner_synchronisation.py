@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.protocol.core import MAX_EPOCH
-from node.protocol.events import (
+from onethrone.node.protocol.core import MAX_EPOCH
+from onethrone.node.protocol.events import (
     AppendTxns,
     Durable,
     Received,
@@ -13,7 +13,7 @@ from node.protocol.events import (
     StoreSnapshot,
     TruncateLog,
 )
-from node.protocol.messages import (
+from onethrone.node.protocol.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -26,7 +26,7 @@ from node.protocol.messages import (
     UPTODATE,
     SnapshotStream,
 )
-from node.wire import packets
+from onethrone.node.wire import packets
 from tests.node.following import propose, serving, synchronizing
 from tests.node.probe import durable, shape, txn, z
 

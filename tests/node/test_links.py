@@ -10,10 +10,10 @@ from dataclasses import replace
 
 import pytest
 
-from node.agent.links import MAX_ACCEPTED, MAX_CONFIG, MAX_UNSENT, SLOW_FROM, Links
-from node.config import Config, Member
-from node.protocol.events import Accepted, Connected, Dial, Event, HangUp, Lost, Received, Send
-from node.protocol.messages import (
+from onethrone.node.agent.links import MAX_ACCEPTED, MAX_CONFIG, MAX_UNSENT, SLOW_FROM, Links
+from onethrone.node.config import Config, Member
+from onethrone.node.protocol.events import Accepted, Connected, Dial, Event, HangUp, Lost, Received, Send
+from onethrone.node.protocol.messages import (
     ACKEPOCH,
     ELECTION,
     OBSERVERINFO,
@@ -25,8 +25,8 @@ from node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from node.wire.frames import V1, encode
-from node.wire.packets import PROTOCOL_VERSION, LearnerInfo, encode_learner_info, encode_snapshot
+from onethrone.node.wire.frames import V1, encode
+from onethrone.node.wire.packets import PROTOCOL_VERSION, LearnerInfo, encode_learner_info, encode_snapshot
 from tests.addresses import network
 
 DEADLINE_S = 30.0

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.protocol.messages import Txn
-from node.wire import jute, packets
-from node.wire.jute import Reader, WireError
-from node.wire.packets import CreateRequest, CreateTxn, LearnerInfo, Stat
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.wire import jute, packets
+from onethrone.node.wire.jute import Reader, WireError
+from onethrone.node.wire.packets import CreateRequest, CreateTxn, LearnerInfo, Stat
 
 INT64 = st.integers(-(2**63), 2**63 - 1)
 INT32 = st.integers(-(2**31), 2**31 - 1)

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from node import bugs
-from node.agent.storage import Disk, StorageEffect, StorageError
-from node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
+from onethrone.node import bugs
+from onethrone.node.agent.storage import Disk, StorageEffect, StorageError
+from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
 from tests.node.test_storage import EMPTY, LIFE, live, restart, txn
 
 FORGETFUL = sorted(name for name in bugs.names() if bugs.load(name).unsynced)

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.config import OBSERVER, PARTICIPANT, Config, Member
-from node.protocol.quorums import Hierarchical, Majority, verifier
+from onethrone.node.config import OBSERVER, PARTICIPANT, Config, Member
+from onethrone.node.protocol.quorums import Hierarchical, Majority, verifier
 
 
 @pytest.mark.parametrize(("sids", "expected"), [({1, 2}, False), ({1, 2, 6}, False), ({1, 2, 3}, True), (set(), False)])

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import copy
 
-from node.protocol.connections import Peer
-from node.protocol.events import Connected, Dial, Log, Lost, Received
-from node.protocol.messages import (
+from onethrone.node.protocol.connections import Peer
+from onethrone.node.protocol.events import Connected, Dial, Log, Lost, Received
+from onethrone.node.protocol.messages import (
     ACK,
     ELECTION,
     LOOKING,
@@ -16,8 +16,8 @@ from node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from node.protocol.server import Server
-from node.protocol.votes import Vote
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Vote
 from tests.node.leading import create, elected, serving
 from tests.node.probe import EMPTY, Probe, z
 

@@ -6,14 +6,14 @@ import sys
 from pathlib import Path
 from typing import Any, ClassVar
 
-from harness.simulator.run import simulate
-from harness.simulator.simulated_run import SimulatorSettings
-from node.config import Config
-from node.protocol import states
-from node.protocol.events import Durable, Report
-from node.protocol.messages import LOOKING
-from node.protocol.server import Server
-from node.protocol.states import STATES, TRANSITIONS, ServerState
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.node.config import Config
+from onethrone.node.protocol import states
+from onethrone.node.protocol.events import Durable, Report
+from onethrone.node.protocol.messages import LOOKING
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.states import STATES, TRANSITIONS, ServerState
 
 SEEDS_MAX = 60
 KNOWN = {(t.before, t.after): t.rule for t in TRANSITIONS}
@@ -65,4 +65,4 @@ def test_the_table_is_whole() -> None:
 
 
 def test_the_page_of_the_docs_is_made_of_the_table() -> None:
-    assert PAGE.read_text() == states.page(), "python -m node.protocol.states > docs/states.md"
+    assert PAGE.read_text() == states.page(), "python -m onethrone.node.protocol.states > docs/states.md"

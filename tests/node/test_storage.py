@@ -14,11 +14,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import node.agent.storage
-from node.agent.storage import Disk, Storage, StorageEffect, StorageError
-from node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
-from node.protocol.messages import Txn
-from node.wire.packets import encode_snapshot
+import onethrone.node.agent.storage
+from onethrone.node.agent.storage import Disk, Storage, StorageEffect, StorageError
+from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
+from onethrone.node.protocol.messages import Txn
+from onethrone.node.wire.packets import encode_snapshot
 
 EMPTY = Durable(0, 0, 0, b"", ())
 MARK = 12
@@ -265,7 +265,7 @@ def test_a_folder_that_zookeeper_wrote_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_folder_in_use_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node.agent.storage, "_LOCK_WAIT_S", 0.05)
+    monkeypatch.setattr(onethrone.node.agent.storage, "_LOCK_WAIT_S", 0.05)
     storage, _ = start(tmp_path)
     with pytest.raises(StorageError, match="another server is running"):
         restart(tmp_path)
@@ -377,7 +377,7 @@ def live(
     """Runs the life until the crash; how many of its effects were done, and whether it came to its end."""
     done, storage = -1, None
     with monkeypatch.context() as patch:
-        patch.setattr(node.agent.storage, "os", CrashingOs(*crash))
+        patch.setattr(onethrone.node.agent.storage, "os", CrashingOs(*crash))
         try:
             storage = Storage(str(folder), lambda level, text: None, unsynced)
             storage.load()
@@ -442,7 +442,7 @@ def test_a_crash_during_the_repair_of_a_crash_is_repaired_too(tmp_path: Path, mo
         copy = tmp_path / "copy"
         shutil.copytree(tmp_path / "version-2", copy / "version-2")
         with monkeypatch.context() as patch:
-            patch.setattr(node.agent.storage, "os", CrashingOs(crash_at, 0.5, True))
+            patch.setattr(onethrone.node.agent.storage, "os", CrashingOs(crash_at, 0.5, True))
             storage = None
             try:
                 storage = Storage(str(copy), lambda level, text: None)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.bugs import load, names
-from node.protocol.server import Server
+from onethrone.node.bugs import load, names
+from onethrone.node.protocol.server import Server
 from tests.node.chaos import Storm, storm
 from tests.node.promises import Broken
 from tests.node.world import SmallWorld

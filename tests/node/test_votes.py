@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import product
 
-from node.protocol.messages import FOLLOWING, LEADING, LOOKING
-from node.protocol.votes import Ballot, Vote, beats, same_vote, votes_evidence
+from onethrone.node.protocol.messages import FOLLOWING, LEADING, LOOKING
+from onethrone.node.protocol.votes import Ballot, Vote, beats, same_vote, votes_evidence
 from tests.node.probe import z
 
 VOTES = [

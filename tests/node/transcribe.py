@@ -28,10 +28,18 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from node.protocol import describe
-from node.protocol.events import ClientRequest, Connected, Dial, Effect, Event, Lost, Received
-from node.protocol.messages import ACKEPOCH, LEADERINFO, NEWLEADER, PACKET_NAMES, PROPOSAL, STATE_NAMES, SnapshotStream
-from node.wire import packets
+from onethrone.node.protocol import describe
+from onethrone.node.protocol.events import ClientRequest, Connected, Dial, Effect, Event, Lost, Received
+from onethrone.node.protocol.messages import (
+    ACKEPOCH,
+    LEADERINFO,
+    NEWLEADER,
+    PACKET_NAMES,
+    PROPOSAL,
+    STATE_NAMES,
+    SnapshotStream,
+)
+from onethrone.node.wire import packets
 from tests.node.probe import Probe, durable, txn, z
 
 TYPES = {name: number for number, name in PACKET_NAMES.items()}

@@ -27,10 +27,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from node.agent.storage import STORAGE_EFFECTS, Disk
-from node.config import OBSERVER, PARTICIPANT, Config, Member
-from node.protocol.core import BROADCAST, MS
-from node.protocol.events import (
+from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk
+from onethrone.node.config import OBSERVER, PARTICIPANT, Config, Member
+from onethrone.node.protocol.core import BROADCAST, MS
+from onethrone.node.protocol.events import (
     Accepted,
     ClientRequest,
     Connected,
@@ -48,9 +48,9 @@ from node.protocol.events import (
     SetTimer,
     TimerDue,
 )
-from node.protocol.messages import FOLLOWING, LEADING, OBSERVING
-from node.protocol.server import Server
-from node.wire import packets
+from onethrone.node.protocol.messages import FOLLOWING, LEADING, OBSERVING
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire import packets
 from tests.node.promises import Broken, Promises
 
 SECOND = 1000 * MS

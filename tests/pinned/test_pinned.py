@@ -39,15 +39,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from checker.history import HistoryError
-from checker.verdict import check
-from harness.report.build import build as report_data
-from harness.shrink.case_file import load as load_case
-from harness.simulator.knobs import draw_knobs
-from harness.simulator.run import drawn_for, simulate
-from harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from nemesis.storm import draw as draw_schedule
-from node.bugs import names as bug_names
+from onethrone.checker.history import HistoryError
+from onethrone.checker.verdict import check
+from onethrone.harness.report.build import build as report_data
+from onethrone.harness.shrink.case_file import load as load_case
+from onethrone.harness.simulator.knobs import draw_knobs
+from onethrone.harness.simulator.run import drawn_for, simulate
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.nemesis.storm import draw as draw_schedule
+from onethrone.node.bugs import names as bug_names
 from tests.checker.random_histories import random_history
 
 TESTS = Path(__file__).parents[1]

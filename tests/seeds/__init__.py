@@ -20,14 +20,14 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from harness import UsageError
-from harness.simulator import keeping
-from harness.simulator.branching import RunRecipe
-from harness.simulator.explain import STEPS_MAX
-from harness.simulator.guided.search import GuidedSearch
-from harness.simulator.simulated_run import SimulatedRun
-from harness.simulator.source_run import given
-from harness.simulator.sweep import counts_as
+from onethrone.harness import UsageError
+from onethrone.harness.simulator import keeping
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.explain import STEPS_MAX
+from onethrone.harness.simulator.guided.search import GuidedSearch
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.harness.simulator.source_run import given
+from onethrone.harness.simulator.sweep import counts_as
 
 BUGS = (
     *("epoch-from-own-log", "forgets-epoch", "epoch-granted-again", "promise-after-answer", "votes-by-sid"),
@@ -76,7 +76,7 @@ def _through_the_commands(run: SimulatedRun, results: Path, follow: bool) -> lis
 
     def command(code: int, *arguments: object) -> str:
         words = [str(argument) for argument in arguments]
-        program = [sys.executable, "-c", "from harness.cli import main; main()"]
+        program = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
         ended = subprocess.run([*program, *words], capture_output=True, text=True, timeout=COMMAND_S, check=False)
         if ended.returncode != code or "onethrone: warning" in ended.stderr:
             problems.append(f"onethrone {shlex.join(words)}: exit {ended.returncode}: {ended.stderr.strip()[-500:]}")

@@ -9,8 +9,8 @@ from concurrent.futures import FIRST_COMPLETED, Future, wait
 from itertools import count
 from pathlib import Path
 
-from harness.simulator.guided.search import RUNS
-from harness.simulator.worker import make_processes
+from onethrone.harness.simulator.guided.search import RUNS
+from onethrone.harness.simulator.worker import make_processes
 from tests.seeds import BUGS, Outcome, check_bug, check_search
 
 

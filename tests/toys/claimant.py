@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from harness.systems.base import (
+from onethrone.harness.systems.base import (
     Claim,
     Command,
     Ensemble,

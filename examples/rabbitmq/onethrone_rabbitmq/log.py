@@ -33,7 +33,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from harness.systems.base import (
+from onethrone.harness.systems.base import (
     Complaint,
     GrantedEpoch,
     GroupMade,
@@ -43,7 +43,7 @@ from harness.systems.base import (
     Said,
     Statement,
 )
-from harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
 
 LOG = "server.log"
 LINE_MAX = 500

@@ -21,7 +21,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from harness.systems.base import Claim, Command, Ensemble, EventLines, Profile, ServerPort
+from onethrone.harness.systems.base import Claim, Command, Ensemble, EventLines, Profile, ServerPort
 from onethrone_rabbitmq.log import LOG, RabbitLog
 
 PROGRAMS = "/usr/lib/rabbitmq/bin"

@@ -24,9 +24,9 @@ import time
 from collections.abc import Sequence
 from types import TracebackType
 
-from harness import HostError
-from harness.hosts.outside import guardian
-from harness.hosts.provision.base import Outside
+from onethrone.harness import HostError
+from onethrone.harness.hosts.outside import guardian
+from onethrone.harness.hosts.provision.base import Outside
 
 LOG = logging.getLogger("onethrone.outside")
 

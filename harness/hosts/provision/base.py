@@ -26,7 +26,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-from harness import UsageError
+from onethrone.harness import UsageError
 
 HOSTS_MAX = 50
 """Maximum number of hosts that a provisioner makes for one cluster."""

@@ -19,7 +19,7 @@ import subprocess
 import time
 from collections.abc import Sequence
 
-from harness.hosts.provision import linux
+from onethrone.harness.hosts.provision import linux
 
 READY_DEADLINE_S = 180.0
 """Seconds for all trials and all hosts.  Docker first copies the image."""

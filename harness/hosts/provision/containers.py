@@ -11,11 +11,11 @@ import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 
-from harness.hosts.provision import container
-from harness.hosts.provision.base import HostSpec, Missing
-from harness.hosts.provision.images import TOOL, Recipe
-from harness.hosts.provision.lab import TOOLS, LabProvisioner
-from harness.hosts.provision.rootless import PATH
+from onethrone.harness.hosts.provision import container
+from onethrone.harness.hosts.provision.base import HostSpec, Missing
+from onethrone.harness.hosts.provision.images import TOOL, Recipe
+from onethrone.harness.hosts.provision.lab import TOOLS, LabProvisioner
+from onethrone.harness.hosts.provision.rootless import PATH
 
 
 class ContainersProvisioner(LabProvisioner):

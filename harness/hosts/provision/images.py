@@ -28,9 +28,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import HarnessError, UsageError
-from harness.hosts.provision.base import Missing, refuse_missing
-from harness.hosts.provision.rootless import PATH, as_root
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.hosts.provision.base import Missing, refuse_missing
+from onethrone.harness.hosts.provision.rootless import PATH, as_root
 
 RELEASES = ("bookworm", "trixie")
 """Of Debian: 12 and 13.  The first is the default."""

@@ -28,11 +28,11 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, Any
 
-import harness
-from harness import HarnessError, UsageError
-from harness.hosts.provision import container, lab_files, power, warden
-from harness.hosts.provision.base import HOSTS_MAX, Hosts, HostSpec, Missing, Outside, Standing, parse_count
-from harness.hosts.provision.rootless import PATH, as_root
+import onethrone
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.hosts.provision import container, lab_files, power, warden
+from onethrone.harness.hosts.provision.base import HOSTS_MAX, Hosts, HostSpec, Missing, Outside, Standing, parse_count
+from onethrone.harness.hosts.provision.rootless import PATH, as_root
 
 NETWORK = "10.42.0"
 UP_DEADLINE_S = 40.0
@@ -42,7 +42,7 @@ PLACE, PREFIX = Path("/var/tmp"), "onethrone-lab-"
 
 _WARDEN = (sys.executable, "-P", "-s", "-S", "-m", warden.__name__)
 """The warden's program.  It finds the code that is running here, and takes nothing from the current folder."""
-_ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(harness.__file__).parents[1])}
+_ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(onethrone.__file__).parents[1])}
 TOOLS = (
     Missing("ip", "the hosts' network", "iproute2"),
     Missing("nsenter", "the way into a host", "util-linux"),

@@ -8,9 +8,9 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from harness import HarnessError
-from harness.hosts.provision import lab_host
-from harness.hosts.provision.rootless import PATH
+from onethrone.harness import HarnessError
+from onethrone.harness.hosts.provision import lab_host
+from onethrone.harness.hosts.provision.rootless import PATH
 
 KEYS_DEADLINE_S = 40.0
 

@@ -10,7 +10,7 @@ import os
 import signal
 import socket
 
-from harness.hosts.provision import linux
+from onethrone.harness.hosts.provision import linux
 
 OWN_DIRECTORIES = {
     "tmp": "/tmp",

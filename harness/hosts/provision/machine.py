@@ -13,7 +13,7 @@ import subprocess
 import tarfile
 import time
 
-from harness.hosts.provision import linux
+from onethrone.harness.hosts.provision import linux
 
 READY_DEADLINE_S = 600.0
 """Seconds until every sshd has to answer.  Without KVM a boot takes seconds of a core, which may be busy."""

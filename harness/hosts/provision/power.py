@@ -1,6 +1,6 @@
 """The power over hosts that are made here, as a command (`harness.hosts.outside.command` has its words).
 
-    python -m harness.hosts.provision.power DIRECTORY freeze n1
+    python -m onethrone.harness.hosts.provision.power DIRECTORY freeze n1
 
 A virtual machine is asked through qemu's monitor (QMP).  Its power is cut by a reset while it stands still: the memory
 of its kernel is gone, and with it all that was not synced.  The processes of any other host are stopped one by one.

@@ -20,17 +20,17 @@ from functools import cache
 from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
 
-from harness import UsageError, unexpected
-from harness.hosts.provision.base import Builds, Hosts, HostSpec, Provisioner, refuse_missing
+from onethrone.harness import UsageError, unexpected
+from onethrone.harness.hosts.provision.base import Builds, Hosts, HostSpec, Provisioner, refuse_missing
 
 GROUP = "onethrone.hosts"
 
 _EXISTING = "ssh"
 _OURS = {
-    "lab": "harness.hosts.provision.lab:PROVISIONER",
-    "containers": "harness.hosts.provision.containers:PROVISIONER",
-    "vms": "harness.hosts.provision.vms:PROVISIONER",
-    _EXISTING: "harness.hosts.provision.ssh_config:PROVISIONER",
+    "lab": "onethrone.harness.hosts.provision.lab:PROVISIONER",
+    "containers": "onethrone.harness.hosts.provision.containers:PROVISIONER",
+    "vms": "onethrone.harness.hosts.provision.vms:PROVISIONER",
+    _EXISTING: "onethrone.harness.hosts.provision.ssh_config:PROVISIONER",
 }
 """Not entry points: a checkout that is not installed has them too, and no package can take their place."""
 

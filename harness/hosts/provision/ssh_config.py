@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness import UsageError
-from harness.hosts.provision.base import Hosts, HostSpec, Missing, Standing
+from onethrone.harness import UsageError
+from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Missing, Standing
 
 
 class SshConfigProvisioner:

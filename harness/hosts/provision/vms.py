@@ -6,10 +6,10 @@ this machine's kernel lacks the module.  Without KVM they are slow.
 
 from __future__ import annotations
 
-from harness.hosts.provision.base import Missing
-from harness.hosts.provision.containers import ContainersProvisioner
-from harness.hosts.provision.images import TOOL, Recipe
-from harness.hosts.provision.lab import TOOLS
+from onethrone.harness.hosts.provision.base import Missing
+from onethrone.harness.hosts.provision.containers import ContainersProvisioner
+from onethrone.harness.hosts.provision.images import TOOL, Recipe
+from onethrone.harness.hosts.provision.lab import TOOLS
 
 
 class VmsProvisioner(ContainersProvisioner):

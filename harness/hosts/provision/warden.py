@@ -1,6 +1,6 @@
 """The process that a lab lives in: it makes the hosts, watches over them, and removes every trace of them.
 
-This module is run as a program of its own (`python -m harness.hosts.provision.warden serve ...`), inside a user
+This module runs as a program (`python -m onethrone.harness.hosts.provision.warden serve ...`), inside a user
 namespace where the caller is not root, and needs the standard library only.
 
     warden   outside of the lab's pid namespace; the only process that knows the hosts' pids as this machine sees them
@@ -40,7 +40,7 @@ import sys
 import time
 from typing import NoReturn, Protocol
 
-from harness.hosts.provision import container, lab_host, linux, machine
+from onethrone.harness.hosts.provision import container, lab_host, linux, machine
 
 
 class Maker(Protocol):

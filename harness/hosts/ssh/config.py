@@ -26,7 +26,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import UsageError
+from onethrone.harness import UsageError
 
 _SSH_G_DEADLINE_S = 20.0
 

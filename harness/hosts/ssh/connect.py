@@ -17,11 +17,11 @@ from typing import IO, Any, ClassVar
 
 from paramiko import Channel, SSHException, Transport
 
-from harness import ConnectionLost, DeadlinePassed, HostError, UsageError
-from harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint, Jump, resolve
-from harness.hosts.ssh.connection import LOG_CHANNEL, Deadline, SshConnection, end_proxy
-from harness.hosts.ssh.host_keys import check_host_key, prefer
-from harness.hosts.ssh.login import log_in
+from onethrone.harness import ConnectionLost, DeadlinePassed, HostError, UsageError
+from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint, Jump, resolve
+from onethrone.harness.hosts.ssh.connection import LOG_CHANNEL, Deadline, SshConnection, end_proxy
+from onethrone.harness.hosts.ssh.host_keys import check_host_key, prefer
+from onethrone.harness.hosts.ssh.login import log_in
 
 _TCP_USER_TIMEOUT_MS = 10_000
 _KEEPALIVE_S = 5

@@ -18,7 +18,7 @@ from paramiko import Channel, ChannelException, SSHException, Transport, auth_ha
 from paramiko import channel as channels
 from paramiko import transport as transports
 
-from harness import ConnectionLost, DeadlinePassed, HostError
+from onethrone.harness import ConnectionLost, DeadlinePassed, HostError
 
 SESSIONS_MAX = 5
 """Channels with a command at one time.  sshd's MaxSessions is 10, and it takes ended sessions down late: with 8 it

@@ -24,9 +24,9 @@ from dataclasses import dataclass, field
 
 from paramiko import HostKeys, PKey, Transport
 
-from harness import HostError
-from harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint
-from harness.results import files
+from onethrone.harness import HostError
+from onethrone.harness.common import files
+from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint
 
 LOG = logging.getLogger(__name__)
 _MARKERS = ("", "@revoked", "@cert-authority")

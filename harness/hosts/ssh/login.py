@@ -27,11 +27,11 @@ import paramiko
 from paramiko import ECDSAKey, Ed25519Key, Message, PKey, RSAKey, SSHException, Transport
 from paramiko.agent import ALGORITHM_FLAG_MAP
 
-from harness import HostError
-from harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint
-from harness.hosts.ssh.connection import Deadline
-from harness.hosts.ssh.host_keys import key_blob, kind_of
-from harness.results import files
+from onethrone.harness import HostError
+from onethrone.harness.common import files
+from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint
+from onethrone.harness.hosts.ssh.connection import Deadline
+from onethrone.harness.hosts.ssh.host_keys import key_blob, kind_of
 
 _CERTIFICATE = "-cert-v01@openssh.com"
 _KEY_BYTES_MAX = 1 << 20

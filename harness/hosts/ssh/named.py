@@ -15,9 +15,9 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness import UsageError
-from harness.hosts.ssh.config import expand_home
-from harness.results import files
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.hosts.ssh.config import expand_home
 
 _DEPTH_MAX = 16
 """Maximum depth of Includes: OpenSSH's own."""

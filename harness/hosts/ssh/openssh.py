@@ -39,9 +39,9 @@ from typing import Any
 from paramiko import Message, Transport
 from paramiko.packet import Packetizer
 
-from harness import ConnectionLost, DeadlinePassed, HostError
-from harness.hosts.ssh.config import ask, check_name, login_command
-from harness.hosts.ssh.connection import LOG_CHANNEL, Deadline, SshConnection
+from onethrone.harness import ConnectionLost, DeadlinePassed, HostError
+from onethrone.harness.hosts.ssh.config import ask, check_name, login_command
+from onethrone.harness.hosts.ssh.connection import LOG_CHANNEL, Deadline, SshConnection
 
 _OPTIONS = {
     "BatchMode": "yes",

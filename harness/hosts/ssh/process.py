@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 from paramiko import Channel, SSHException
 
-from harness import HostError
-from harness.hosts.ssh.connection import Deadline, SshConnection
+from onethrone.harness import HostError
+from onethrone.harness.hosts.ssh.connection import Deadline, SshConnection
 
 LINE_MAX_BYTES = 16 << 20
 CHUNK_BYTES = 1 << 16

@@ -46,10 +46,10 @@ from pathlib import Path
 
 from paramiko import Channel, ChannelException, SSHException
 
-from harness import ConnectionLost, ConnectionRefused, DeadlinePassed, HostError, UsageError
-from harness.hosts.ssh import SshTransport, connect, openssh
-from harness.hosts.ssh.connection import Deadline, SshConnection
-from harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, offer, watch
+from onethrone.harness import ConnectionLost, ConnectionRefused, DeadlinePassed, HostError, UsageError
+from onethrone.harness.hosts.ssh import SshTransport, connect, openssh
+from onethrone.harness.hosts.ssh.connection import Deadline, SshConnection
+from onethrone.harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, offer, watch
 
 _CONNECT = {"paramiko": connect.connect, "openssh": openssh.connect}
 

@@ -17,9 +17,9 @@ from __future__ import annotations
 import random
 from collections.abc import Hashable, Iterable, Sequence
 
-from harness.simulator import marks
-from harness.simulator.guided.mutation import Departure
-from harness.simulator.guided.trace import Feature
+from onethrone.harness.simulator import marks
+from onethrone.harness.simulator.guided.mutation import Departure
+from onethrone.harness.simulator.guided.trace import Feature
 
 KEPT = 4
 

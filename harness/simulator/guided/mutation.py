@@ -23,15 +23,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from checker.history import Op
-from harness.simulator.branching import RunRecipe
-from harness.simulator.clock import MS, SECOND
-from harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
-from harness.simulator.knobs import Knobs, draw_knobs
-from nemesis.faults import KINDS, Fault, When, usual
-from nemesis.kinds.base import log_uniform
-from nemesis.schedule import SEED_MAX, Schedule
-from nemesis.targets import REPORTER
+from onethrone.checker.history import Op
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.clock import MS, SECOND
+from onethrone.harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
+from onethrone.harness.simulator.knobs import Knobs, draw_knobs
+from onethrone.nemesis.faults import KINDS, Fault, When, usual
+from onethrone.nemesis.kinds.base import log_uniform
+from onethrone.nemesis.schedule import SEED_MAX, Schedule
+from onethrone.nemesis.targets import REPORTER
 
 FAULTS_MAX = 8
 SETTLE_S = 1.0

@@ -20,16 +20,16 @@ import random
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from harness.runs import drawing
-from harness.simulator import marks
-from harness.simulator.branching import RunRecipe
-from harness.simulator.guided import mutation
-from harness.simulator.guided.corpus import Corpus
-from harness.simulator.guided.trace import Trace
-from harness.simulator.knobs import draw_knobs
-from harness.simulator.run import run_value
-from harness.simulator.simulated_run import SimulatedRun
-from nemesis.schedule import SEED_MAX
+from onethrone.harness.plan import generator
+from onethrone.harness.simulator import marks
+from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.simulator.guided import mutation
+from onethrone.harness.simulator.guided.corpus import Corpus
+from onethrone.harness.simulator.guided.trace import Trace
+from onethrone.harness.simulator.knobs import draw_knobs
+from onethrone.harness.simulator.run import run_value
+from onethrone.harness.simulator.simulated_run import SimulatedRun
+from onethrone.nemesis.schedule import SEED_MAX
 
 RUNS = 2_000
 DRAWN_FIRST, DRAWN_EVERY = 10, 5
@@ -62,7 +62,7 @@ class GuidedSearch:
         self._base, self._tactics, self._kinds = base, tactics, kinds
         self._rng = random.Random(f"guided {base.seed}")
         self._corpus = Corpus(self._rng, tactics.rarity)
-        self._act_s = drawing.act_s(run_value(base.seed, base.servers, base.bug, base.settings))
+        self._act_s = generator.act_s(run_value(base.seed, base.servers, base.bug, base.settings))
         self._reached: set[str] = set()
         self._made = 0
 

@@ -8,9 +8,9 @@ import time
 from collections.abc import Collection
 from typing import Any
 
-from harness.systems.described.commands_on_host import READ_ALL_MAX
-from harness.workloads.base import Connect, Failed, SocketLike
-from harness.workloads.connections import ClientSession, in_words
+from onethrone.harness.systems.described.commands_on_host import READ_ALL_MAX
+from onethrone.harness.workloads.base import Connect, Failed, SocketLike
+from onethrone.harness.workloads.connections import ClientSession, in_words
 
 _NUMBERS = re.compile(r"\d{1,18}")
 _ANSWER_MAX = 6 * READ_ALL_MAX

@@ -34,12 +34,13 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from checker.names import ORDER, REPORTED
-from harness.plan import durations, toml
-from harness.plan.checks import wrong_numbers
-from harness.plan.lines import Problem
-from harness.systems.base import BOOT_BOUND_S
-from harness.systems.described import patterns
+from onethrone.checker.names import ORDER, REPORTED
+from onethrone.harness.common import durations
+from onethrone.harness.common.problems import Problem
+from onethrone.harness.plan import toml
+from onethrone.harness.plan.checks import wrong_numbers
+from onethrone.harness.systems.base import BOOT_BOUND_S
+from onethrone.harness.systems.described import patterns
 
 Port = Annotated[int, Meta(gt=0, le=65_535)]
 Texts = tuple[str, ...]

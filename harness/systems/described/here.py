@@ -17,11 +17,11 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness.systems.base import Ensemble, Place
-from harness.systems.described.description import Description
-from harness.systems.described.reader import LOG
-from harness.systems.described.system import COMMANDS, Described
-from harness.workloads.base import ClientError
+from onethrone.harness.systems.base import Ensemble, Place
+from onethrone.harness.systems.described.description import Description
+from onethrone.harness.systems.described.reader import LOG
+from onethrone.harness.systems.described.system import COMMANDS, Described
+from onethrone.harness.workloads.base import ClientError
 
 HOST = "n1"
 STOP_S = 10.0

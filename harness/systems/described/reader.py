@@ -20,11 +20,19 @@ from typing import Annotated, TypedDict
 
 import msgspec
 
-from checker.history import NO_JSON
-from harness.systems.base import Complaint, GrantedEpoch, HostTime, ProcessStarted, Said, Statement, Unreadable
-from harness.systems.described.commands_on_host import MARK
-from harness.systems.described.patterns import Found, Pattern
-from harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.checker.history import NO_JSON
+from onethrone.harness.systems.base import (
+    Complaint,
+    GrantedEpoch,
+    HostTime,
+    ProcessStarted,
+    Said,
+    Statement,
+    Unreadable,
+)
+from onethrone.harness.systems.described.commands_on_host import MARK
+from onethrone.harness.systems.described.patterns import Found, Pattern
+from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
 
 LOG = "server.log"
 SILENT_S = 10.0

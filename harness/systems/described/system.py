@@ -9,15 +9,15 @@ from pathlib import Path
 
 import msgspec
 
-from checker.names import ORDER, REPORTED
-from harness import UsageError
-from harness.systems.base import Claim, Command, Ensemble, Profile, ServerPort, System
-from harness.systems.described import commands_on_host
-from harness.systems.described.clients import CommandClients
-from harness.systems.described.description import WITHIN, Description, read
-from harness.systems.described.patterns import Pattern, quoted, wrong
-from harness.systems.described.reader import LOG, DescribedLog
-from harness.systems.running import ConfiguredServers, RunningServer
+from onethrone.checker.names import ORDER, REPORTED
+from onethrone.harness import UsageError
+from onethrone.harness.systems.base import Claim, Command, Ensemble, Profile, ServerPort, System
+from onethrone.harness.systems.described import commands_on_host
+from onethrone.harness.systems.described.clients import CommandClients
+from onethrone.harness.systems.described.description import WITHIN, Description, read
+from onethrone.harness.systems.described.patterns import Pattern, quoted, wrong
+from onethrone.harness.systems.described.reader import LOG, DescribedLog
+from onethrone.harness.systems.running import ConfiguredServers, RunningServer
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 UNCLAIMED_ROUNDS = 3

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from harness.systems.base import Complaint, ProcessStarted, Said, Statement, System, Unreadable
-from harness.systems.described.commands_on_host import MARK
-from harness.systems.described.reader import DescribedLog
-from harness.systems.described.system import Described
+from onethrone.harness.systems.base import Complaint, ProcessStarted, Said, Statement, System, Unreadable
+from onethrone.harness.systems.described.commands_on_host import MARK
+from onethrone.harness.systems.described.reader import DescribedLog
+from onethrone.harness.systems.described.system import Described
 
 
 @dataclass(frozen=True)

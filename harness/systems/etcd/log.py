@@ -36,9 +36,9 @@ from datetime import datetime
 
 import msgspec
 
-from checker.history import NO_JSON
-from harness.systems.base import Complaint, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
-from harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.checker.history import NO_JSON
+from onethrone.harness.systems.base import Complaint, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
+from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
 
 LOG = "server.log"
 LINE_MAX = 500

@@ -18,10 +18,20 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from harness.systems.base import Claim, Command, Ensemble, EventLines, HostTime, Place, Profile, Said, ServerPort
-from harness.systems.etcd.log import LOG, EtcdLog
-from harness.workloads.base import Connect
-from harness.workloads.etcd import EtcdClients, EtcdRegisters
+from onethrone.harness.systems.base import (
+    Claim,
+    Command,
+    Ensemble,
+    EventLines,
+    HostTime,
+    Place,
+    Profile,
+    Said,
+    ServerPort,
+)
+from onethrone.harness.systems.etcd.log import LOG, EtcdLog
+from onethrone.harness.workloads.base import Connect
+from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
 
 TOKEN = "onethrone"
 """Part of what the ids of the members are made of."""

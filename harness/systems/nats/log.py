@@ -34,7 +34,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
-from harness.systems.base import (
+from onethrone.harness.systems.base import (
     Complaint,
     GrantedEpoch,
     GroupMade,
@@ -45,7 +45,7 @@ from harness.systems.base import (
     Statement,
     Unreadable,
 )
-from harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
 
 LOG = "server.log"
 META = "_meta_"

@@ -1,7 +1,7 @@
 """What a host asks of its NATS server: to make the streams of a run, and to give up the lead.
 
-    python3 -m harness.systems.nats.on_host 127.0.0.1:4222 streams 24 3    make S1 to S24, with 3 replicas each
-    python3 -m harness.systems.nats.on_host 127.0.0.1:4222 step-down       of all that this server leads
+    python3 -m onethrone.harness.systems.nats.on_host 127.0.0.1:4222 streams 24 3    make S1 to S24, 3 replicas each
+    python3 -m onethrone.harness.systems.nats.on_host 127.0.0.1:4222 step-down       of all that this server leads
 
 The controller puts this file on the hosts as it is: it needs the standard library only, and Python 3.9.
 """
@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from harness.workloads.nats_session import SYSTEM_USER, USER, NatsError, NatsSession, NobodyAnswers
+from onethrone.harness.workloads.nats_session import SYSTEM_USER, USER, NatsError, NatsSession, NobodyAnswers
 
 DEADLINE_S = 60.0
 """For all streams."""

@@ -34,9 +34,9 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from harness import UsageError
-from harness.systems import pypi
-from harness.systems.base import (
+from onethrone.harness import UsageError
+from onethrone.harness.systems import pypi
+from onethrone.harness.systems.base import (
     Claim,
     Command,
     Complaint,
@@ -50,12 +50,12 @@ from harness.systems.base import (
     ServerPort,
     Stored,
 )
-from harness.systems.nats import on_host, release, tap, vote_files
-from harness.systems.nats.log import LOG, META, NatsLog
-from harness.workloads import nats_session
-from harness.workloads.base import Connect
-from harness.workloads.nats import NatsClients
-from harness.workloads.nats_session import SYSTEM_USER, USER, NatsSession
+from onethrone.harness.systems.nats import on_host, release, tap, vote_files
+from onethrone.harness.systems.nats.log import LOG, META, NatsLog
+from onethrone.harness.workloads import nats_session
+from onethrone.harness.workloads.base import Connect
+from onethrone.harness.workloads.nats import NatsClients
+from onethrone.harness.workloads.nats_session import SYSTEM_USER, USER, NatsSession
 
 ELECTION_S = 9.0
 """Maximum time for which a follower waits for its leader."""

@@ -1,6 +1,6 @@
 """What NATS servers say to each other as leaders: a witness beside their logs.
 
-    python3 -m harness.systems.nats.tap 127.0.0.1:4222 tap      beside each server, for as long as it runs
+    python3 -m onethrone.harness.systems.nats.tap 127.0.0.1:4222 tap      beside each server, for as long as it runs
 
 A leader signs every message to its followers (`$NRG.AE.<group>`) with its id and its term.  A client of the system
 account hears these messages, also those of other servers.  It notes each leader of a term once:
@@ -24,7 +24,7 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from harness.workloads.nats_session import SYSTEM_USER, NatsError, NatsSession
+from onethrone.harness.workloads.nats_session import SYSTEM_USER, NatsError, NatsSession
 
 FOLDER = "tap"
 ENTRIES = "$NRG.AE."

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from harness.systems.base import GrantedEpoch, Stored
+from onethrone.harness.systems.base import GrantedEpoch, Stored
 
 FOLDER = "jetstream/$SYS/_js_"
 """Below the server's data."""

@@ -14,8 +14,8 @@ from typing import Literal
 
 import msgspec
 
-from checker.history import NO_JSON
-from harness.systems.base import (
+from onethrone.checker.history import NO_JSON
+from onethrone.harness.systems.base import (
     Complaint,
     GrantedEpoch,
     HostTime,
@@ -25,7 +25,7 @@ from harness.systems.base import (
     Statement,
     Unreadable,
 )
-from harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
 
 EVENTS = "events.jsonl"
 LINE_MAX = 500

@@ -13,7 +13,7 @@ import pickletools
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from harness.systems.base import GrantedEpoch, Stored
+from onethrone.harness.systems.base import GrantedEpoch, Stored
 
 PATH = "data/journal.meta"
 TERM, VOTE = "currentTerm", "votedForNodeId"

@@ -6,9 +6,9 @@ import tarfile
 from functools import cache
 from pathlib import Path
 
-from harness import UsageError
-from harness.hosts import archive
-from harness.systems import pypi
+from onethrone.harness import UsageError
+from onethrone.harness.common import archive
+from onethrone.harness.systems import pypi
 
 PROJECT = "pysyncobj"
 SERVER = Path(__file__).with_name("server_on_host.py")

@@ -20,11 +20,11 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from harness.systems import pypi
-from harness.systems.base import Claim, Command, Ensemble, EventLines, Place, Profile, ServerPort, Stored
-from harness.systems.pysyncobj import journal_meta, release
-from harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
-from harness.workloads.json_lines import JsonLinesClients
+from onethrone.harness.systems import pypi
+from onethrone.harness.systems.base import Claim, Command, Ensemble, EventLines, Place, Profile, ServerPort, Stored
+from onethrone.harness.systems.pysyncobj import journal_meta, release
+from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
+from onethrone.harness.workloads.json_lines import JsonLinesClients
 
 SERVER, CONFIG, OUTPUT = "server.pyz", "server.json", "server.log"
 BOOT_S = 2.0

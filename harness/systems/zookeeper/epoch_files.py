@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from harness.systems.base import Stored
+from onethrone.harness.systems.base import Stored
 
 ACCEPTED, CURRENT = "data/version-2/acceptedEpoch", "data/version-2/currentEpoch"
 

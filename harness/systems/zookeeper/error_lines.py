@@ -25,8 +25,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from harness.systems.base import Complaint, HostTime
-from harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.base import Complaint, HostTime
+from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
 
 LINE_MAX = 500
 """Maximum number of characters that are kept of the line that complains."""

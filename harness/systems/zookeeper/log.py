@@ -63,11 +63,20 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from checker.quorums import Quorum
-from harness.systems.base import Ensemble, GrantedEpoch, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
-from harness.systems.unreadable_log import sample_of
-from harness.systems.zookeeper.error_lines import ErrorLines
-from harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.checker.quorums import Quorum
+from onethrone.harness.systems.base import (
+    Ensemble,
+    GrantedEpoch,
+    HostTime,
+    ProcessStarted,
+    Role,
+    Said,
+    Statement,
+    Unreadable,
+)
+from onethrone.harness.systems.unreadable_log import sample_of
+from onethrone.harness.systems.zookeeper.error_lines import ErrorLines
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
 LOG = "server.log"
 DEFAULT_LAYOUT = "%d{ISO8601} [myid:%X{myid}] - %-5p [%t:%C{1}@%L] - %m%n"

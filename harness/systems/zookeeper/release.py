@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
 JARS = "/usr/share/java"
 DEBIAN = tuple(

@@ -9,15 +9,15 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from harness import UsageError
-from harness.systems.base import Said
-from harness.systems.running import ConfiguredServers, RunningServer
-from harness.systems.unreadable_log import UnreadableLog
-from harness.systems.zookeeper import srvr
-from harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
-from harness.systems.zookeeper.release import ReleaseSettings
-from node import properties
-from node.properties import LONG, ConfigError
+from onethrone.harness import UsageError
+from onethrone.harness.systems.base import Said
+from onethrone.harness.systems.running import ConfiguredServers, RunningServer
+from onethrone.harness.systems.unreadable_log import UnreadableLog
+from onethrone.harness.systems.zookeeper import srvr
+from onethrone.harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
+from onethrone.harness.systems.zookeeper.release import ReleaseSettings
+from onethrone.node import properties
+from onethrone.node.properties import LONG, ConfigError
 
 _SERVER = re.compile(
     r"(?P<address>\[[^]]+\]|[^:;|]+):(?P<quorum>\d+):(?P<election>\d+)(?::(?P<role>\w+))?(?:;(?:.*:)?(?P<client>\d+))?"

@@ -8,8 +8,8 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from harness.systems.base import Claim, Ensemble, ServerPort
-from node.properties import escaped
+from onethrone.harness.systems.base import Claim, Ensemble, ServerPort
+from onethrone.node.properties import escaped
 
 PROTOCOL = "ZooKeeper's"
 """Of servers with each other, and with clients: 3.4 to 3.9 are one ensemble during a rolling upgrade."""

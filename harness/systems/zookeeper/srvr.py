@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import time
 
-from harness.systems.base import HostTime, Role, Said
-from harness.workloads.base import SocketLike
+from onethrone.harness.systems.base import HostTime, Role, Said
+from onethrone.harness.workloads.base import SocketLike
 
 WORD = "srvr"
 ANSWER_BYTES_MAX = 64 << 10

@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from harness.systems.base import Claim, Command, Complaint, Ensemble, EventLines, Profile, Said, Stored
-from harness.systems.running import ConfiguredServers, RunningServer
-from harness.systems.zookeeper import epoch_files, running, srvr, txn_log
-from harness.systems.zookeeper.log import LOG, ZooKeeperLog
-from harness.systems.zookeeper.release import (
+from onethrone.harness.systems.base import Claim, Command, Complaint, Ensemble, EventLines, Profile, Said, Stored
+from onethrone.harness.systems.running import ConfiguredServers, RunningServer
+from onethrone.harness.systems.zookeeper import epoch_files, running, srvr, txn_log
+from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
+from onethrone.harness.systems.zookeeper.release import (
     DEBIAN,
     DEBIANS_VERSION,
     LOG4J,
@@ -19,9 +19,9 @@ from harness.systems.zookeeper.release import (
     ReleaseSettings,
     release,
 )
-from harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
-from harness.workloads.base import Connect
-from harness.workloads.zookeeper import ZooKeeperClients
+from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
+from onethrone.harness.workloads.base import Connect
+from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 
 BOOT_BOUND_S = 60.0
 """A JVM boots for up to ten seconds, and several times as long where the servers share a busy machine."""

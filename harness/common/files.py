@@ -1,0 +1,64 @@
+"""Files that somebody names on the command line, or that stand in a folder that somebody names.
+
+A path may lead to a pipe, which never begins, to a device, which never ends, or to a file that does not fit into
+memory.  Nothing opens such a path in any other way than through here (a history: `checker.history`).  What is wrong is
+an OSError whose `strerror` says so in words, so an error of the file system and an error of ours read alike.
+
+What we write in one piece is there as a whole or not at all (`put`).
+"""
+
+from __future__ import annotations
+
+import errno
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+
+from onethrone.checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
+
+PACKED = ".zip"
+"""The suffix of a run in one file (`harness.results.packed`)."""
+
+PLAN_BYTES_MAX = 1 << 20
+JSON_BYTES_MAX = 64 << 20
+"""Verdicts, and what else our commands write in one piece."""
+
+
+def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
+    """The whole file.  Raises OSError, also for what is no regular file, or a larger one."""
+    with open_file(path) as file:
+        parts, size = [], 0
+        while part := file.read(bytes_max + 1 - size):
+            parts.append(part)
+            size += len(part)
+            if size > bytes_max:
+                raise OSError(errno.EFBIG, f"it is larger than {bytes_max >> 20} MB", str(path))
+    return b"".join(parts)
+
+
+def walk(folder: Path) -> Iterator[Path]:
+    """Everything below a folder, at any depth, without following links.  Raises OSError."""
+    waiting = [folder]
+    while waiting:
+        for path in waiting.pop().iterdir():
+            yield path
+            if not path.is_symlink() and path.is_dir():
+                waiting.append(path)
+
+
+def unfinished(path: Path) -> Path:
+    """A hidden name for `path` while it is written.  `Path.with_name` would raise for "." and "/".
+
+    Nobody can guess the name, so no link in a folder that somebody sent can be waiting there.
+    """
+    return path.parent / f".{path.name}.{secrets.token_hex(6)}"
+
+
+def put(path: Path, data: bytes) -> None:
+    """Write the whole file or none of it.  Raises OSError."""
+    half = unfinished(path)
+    try:
+        half.write_bytes(data)
+        half.replace(path)
+    finally:
+        half.unlink(missing_ok=True)

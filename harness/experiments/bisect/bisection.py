@@ -1,0 +1,173 @@
+"""What a bisection was to find out, what its runs showed, and the answer: `bisect.json` in its folder.
+
+The file has everything that is needed to go on after a kill, beside the plan and the schedule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, Any, Literal, NamedTuple
+
+import msgspec
+
+from onethrone.checker.history import NO_JSON, why_no_json
+from onethrone.checker.plural import plural
+from onethrone.checker.verdict import Verdict
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.experiments.bisect.installer import Installer
+from onethrone.harness.experiments.bisect.search import State, chance_of_a_miss, changes, next_to_try
+
+FILE = "bisect.json"
+Outcome = Literal["broken", "held", "unknown"]
+
+
+class ReleaseRun(msgspec.Struct, frozen=True):
+    """One run of the schedule with one release."""
+
+    outcome: Outcome
+    run: str
+    """Its folder, in the bisection's."""
+    summary: str
+
+
+class TriedRelease(msgspec.Struct):
+    """A version, and its runs so far."""
+
+    version: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9.!+_-]{0,39}\Z")]
+    runs: list[ReleaseRun] = []
+
+    def count(self, outcome: Outcome) -> int:
+        return sum(run.outcome == outcome for run in self.runs)
+
+
+class BisectAnswer(NamedTuple):
+    """What the runs say.  `release` is the first one that differs; None where no single one can be named."""
+
+    sentence: str
+    release: str | None = None
+    kind: Literal["first good", "first bad"] | None = None
+    sure: float | None = None
+    """The chance that a bad release breaks the promise at least once in as many runs as the good one had."""
+
+    @property
+    def confidence(self) -> str:
+        """In words; empty where there is no change."""
+        if self.sure is None:
+            return ""
+        return f"A bad release would have failed one of its runs with a chance of {100 * self.sure:.0f} %"
+
+
+class Bisection(msgspec.Struct, kw_only=True):
+    """See the module."""
+
+    onethrone: str
+    began: str
+    source: str
+    """The run, or the schedule, that was given."""
+    system: str
+    promise: str
+    hosts: str
+    asked: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)]
+    """Runs of each release that is tried."""
+    releases: Annotated[list[TriedRelease], msgspec.Meta(min_length=2)]
+    """The oldest first."""
+    failed: str = ""
+    """The version that the given run failed with: it is bad, whatever its other runs show."""
+    installer: Installer | None = None
+    """None: the system fetches its own releases."""
+
+    def state(self, release: TriedRelease) -> State:
+        if len(release.runs) < self.asked:
+            return "untried"
+        if release.count("broken") or release.version == self.failed:
+            return "bad"
+        return "good" if release.count("held") == len(release.runs) else "unknown"
+
+    @property
+    def states(self) -> list[State]:
+        return [self.state(release) for release in self.releases]
+
+    def next(self) -> TriedRelease | None:
+        """The release to try next; None: there is an answer.
+
+        The one that failed goes first: whether the schedule shows the failure again is worth knowing at once.
+        """
+        for release in self.releases:
+            if release.version == self.failed and self.state(release) == "untried":
+                return release
+        place = next_to_try(self.states)
+        return None if place is None else self.releases[place]
+
+    def answer(self) -> BisectAnswer:
+        """As far as the runs go; `next` says whether that is all."""
+        found, states = changes(self.states), self.states
+        if len(found) > 1:
+            known = [f"{r.version} is {s}" for r, s in zip(self.releases, states, strict=True) if s in ("bad", "good")]
+            return BisectAnswer(f"No single release made the difference: {', '.join(known)}")
+        if not found:
+            return BisectAnswer(self._unchanged(states))
+        (before, after), fixed = found[0], states[found[0].before] == "bad"
+        kind: Literal["first good", "first bad"] = "first good" if fixed else "first bad"
+        old, new = self.releases[before].version, self.releases[after].version
+        sure = self._sure(self.releases[after if fixed else before])
+        if after - before > 1:
+            between = ", ".join(release.version for release in self.releases[before + 1 : after])
+            return BisectAnswer(
+                f"The {kind} release is {new}, or one before it: nothing is known of {between}", sure=sure
+            )
+        was = "breaks" if fixed else "holds"
+        return BisectAnswer(
+            f"{self.system} {new} is the {kind} release: {self.promise} {was} up to {old}", new, kind, sure
+        )
+
+    def _unchanged(self, states: Sequence[State]) -> str:
+        if "bad" in states:
+            return f"No change: {self.promise} breaks in every release that was tried and judged"
+        if "good" in states:
+            return f"No change: {self.promise} holds in every release that was tried and judged"
+        return "No release could be judged"
+
+    def _sure(self, good: TriedRelease) -> float:
+        bad = [release for release in self.releases if self.state(release) == "bad"]
+        broken, held = (sum(release.count(outcome) for release in bad) for outcome in ("broken", "held"))
+        return round(1 - chance_of_a_miss(broken, broken + held, good.count("held")), 3)
+
+    def to_dict(self) -> dict[str, Any]:
+        """The object in `bisect.json`: with the answer and each release's state, for other programs."""
+        fields: dict[str, Any] = msgspec.to_builtins(self)
+        for release, state in zip(fields["releases"], self.states, strict=True):
+            release["state"] = state
+        return {"answer": {**self.answer()._asdict(), "complete": self.next() is None}, **fields}
+
+
+def outcome_of(verdict: Verdict, promise: str) -> Outcome:
+    """What a run shows of a promise.  What is missing for the verdict on another promise does not matter."""
+    if promise in verdict.broken:
+        return "broken"
+    of_all = [reason for reason in verdict.unknown if reason.promise is None]
+    held = any(result.name == promise and result.judged and result.valid is True for result in verdict.results)
+    return "held" if held and not of_all else "unknown"
+
+
+def load(folder: Path) -> Bisection:
+    """Raises UsageError."""
+    file = folder / FILE
+    try:
+        return msgspec.json.decode(files.read(file), type=Bisection)
+    except OSError as error:
+        raise UsageError(f"{file}: there is no bisection to go on with: {error.strerror}") from None
+    except NO_JSON as error:
+        raise UsageError(f"{file}: it is damaged, so begin a new bisection: {why_no_json(error)}") from None
+
+
+def table(found: Bisection) -> str:
+    """The releases, a line each."""
+    width = max(len(release.version) for release in found.releases)
+    lines = []
+    for release, state in zip(found.releases, found.states, strict=True):
+        counts = [plural(release.count("broken"), "run") + " broke it", f"{release.count('held')} held"]
+        counts += [f"{release.count('unknown')} unknown"] if release.count("unknown") else []
+        lines.append(f"  {release.version:{width}}  {state:7}  {', '.join(counts) if release.runs else ''}".rstrip())
+    return "\n".join(lines)

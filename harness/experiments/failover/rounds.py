@@ -1,0 +1,225 @@
+"""What happened in each round of a run, read from its history.
+
+The model.  A round goes from the start of one fault to that of the next.  Two lengths are measured in it:
+
+    leader    n1 ==========|                    |===== n2 ====================|== n3 ====     without a leader: a
+                           |<------- a -------->|                             |< b (shorter)
+    writes    || || | || |                           | || || | || | || | || ||    || | ||     without writes: c
+                          |<----------- c ---------->|
+
+*   *Without a leader* is the longest such time in the account of time (`checker.account`).  It ends when a quorum
+    follows a leader.  Where the fault itself takes the leader or its quorum, it begins when the first host began the
+    fault.  A round in which the leader was not lost has 0.
+*   *Without writes* is the longest time between two acknowledged writes, of all clients together.  Some time passes
+    between two writes also where nothing is wrong (`quiet_ms`).
+
+Where a run has many groups, the one that was made last is measured.  With one group for clients, that is theirs.
+
+That nobody reported to lead proves something only if all reports arrived.  So the rounds of a run whose history is not
+complete are unknown.
+"""
+
+from __future__ import annotations
+
+import bisect
+from collections.abc import Iterable
+from itertools import pairwise
+from pathlib import Path
+from typing import Annotated, Any, Literal, NamedTuple
+
+import msgspec
+
+from onethrone.checker.account import Account
+from onethrone.checker.availability import Availability
+from onethrone.checker.conversion import typed
+from onethrone.checker.history import HistoryError, Op, ordered, read
+from onethrone.checker.promises.convergence import bound_ns
+from onethrone.checker.vocabulary import End, FaultOp, Phase, RunOp, Started, ValueProblem
+from onethrone.harness.results.groups import of_measured_group
+
+QUIET_NS = 1_000_000_000
+"""The time before a fault in which writes show how often they come."""
+
+Outcome = Literal["led", "no leader", "not verified", "starved", "unknown"]
+"""led           there was a leader again within the bound, or all the time
+no leader     there was none within the bound of `convergence`
+not verified  no host confirmed the fault, so nothing was measured
+starved       a host did not get the processor, so the lengths say nothing of the system
+unknown       reports are missing, or the round ended too early to tell"""
+
+Milliseconds = Annotated[float, msgspec.Meta(ge=-1e15, le=1e15)]
+"""Any difference of two times in a history."""
+
+
+class Round(msgspec.Struct, frozen=True):
+    """One fault, and what it cost.  A length that was not measured is None."""
+
+    outcome: Outcome
+    run: str
+    """The folder of its run."""
+    at_s: float
+    """When the fault began, in seconds of the run."""
+    without_leader_ms: Milliseconds | None = None
+    without_writes_ms: Milliseconds | None = None
+    quiet_ms: Milliseconds | None = None
+    """The longest time between two writes in the second before the fault."""
+    fault: str = ""
+    """Its id in the schedule."""
+
+
+class RunRounds(NamedTuple):
+    """What a run shows: its rounds by fault, and the version that the servers report, if they do."""
+
+    by_fault: dict[str, list[Round]]
+    version: str = ""
+
+
+class _FaultAim(msgspec.Struct):
+    """The fields of a fault's op that the checkers do not validate."""
+
+    began: dict[str, Annotated[int, msgspec.Meta(gt=-(1 << 62), lt=1 << 62)]] | None = None
+
+
+class _Open:
+    """A round that goes on."""
+
+    def __init__(self, fault: str, name: str, invoked: int) -> None:
+        self.fault = fault
+        self.name = name
+        self.invoked = self.began = self.answered = invoked
+        self.verified = False
+        self.starved = False
+
+    def without_leader_ns(self, since: int, until: int) -> int:
+        """The length that this time without a leader has in the round."""
+        return until - (self.began if since <= self.answered else since)
+
+
+def read_rounds(folder: Path) -> RunRounds:
+    """The rounds of a run that were over when its history ended.  Raises HistoryError."""
+    try:
+        return rounds_of(read(folder), folder.name)
+    except (ValueProblem, msgspec.ValidationError) as problem:
+        raise HistoryError(folder, None, str(problem)) from None
+
+
+def rounds_of(ops: Iterable[Op], run: str = "") -> RunRounds:
+    """The rounds of a history's ops, which are read twice; `run` names the folder."""
+    reading = _RoundsReader(run)
+    for op in ordered(of_measured_group(ops)):
+        reading.feed(op)
+    return reading.finish()
+
+
+class _RoundsReader:
+    """One pass over one history."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._version = ""
+        self._run: RunOp | None = None
+        self._world: Availability
+        self._account: Account
+        self._writes: list[int] = []
+        """When each was acknowledged."""
+        self._open: _Open | None = None
+        self._closed: list[tuple[_Open, int, int, int]] = []
+        """Rounds, when they ended, their longest time without a leader, and how long one had lasted by their end."""
+        self._complete = False
+
+    def feed(self, op: Op) -> None:
+        if type(op.process) is int:
+            if op.f == "create" and op.type == "ok":
+                self._writes.append(op.time)
+            return
+        raw = op.value or {}
+        try:
+            if not typed(op, self._run):
+                return
+        except ValueProblem:
+            if self._run is None:
+                raise
+            return  # the checkers say what is wrong with it
+        value = op.value
+        if type(value) is RunOp:
+            self._run, self._world = value, Availability(value)
+            self._account = Account(self._world, record=True)
+            return
+        if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
+            self._close(op.time)
+            self._open = _Open(str(raw.get("shape") or op.f), str(raw.get("fault")), op.time)
+        elif type(value) is Phase and value.phase == "majority":
+            self._close(op.time)
+        elif type(value) is Started:
+            self._version = str(raw.get("version") or self._version)
+        elif type(value) is End:
+            self._complete = _all_arrived(value, self._world.run)
+        self._world.feed(op)
+        self._account.feed(op)
+        if self._open is not None:
+            self._look(self._open, op, raw)
+
+    def _look(self, round_: _Open, op: Op, raw: dict[str, Any]) -> None:
+        """What the op means for the round."""
+        round_.starved |= self._world.conditions.starvation.now != 0
+        if type(op.value) is FaultOp and op.value.step == "start" and op.type == "ok":
+            round_.verified, round_.answered = bool(raw.get("evidence")), op.time
+            round_.began = min((msgspec.convert(raw, _FaultAim).began or {}).values(), default=round_.began)
+
+    def _close(self, now: int) -> None:
+        round_, self._open = self._open, None
+        if round_ is not None:
+            outages, since = self._account.outages, self._account.leaderless_since
+            lengths = [round_.without_leader_ns(*outage) for outage in outages if outage[1] > round_.invoked]
+            open_ns = 0 if since is None else round_.without_leader_ns(since, now)
+            self._closed.append((round_, now, max([0, *lengths]), open_ns))
+        self._account.outages.clear()
+
+    def finish(self) -> RunRounds:
+        self._writes.sort()
+        found: dict[str, list[Round]] = {}
+        for round_, *figures in self._closed:
+            found.setdefault(round_.fault, []).append(self._round(round_, *figures))
+        return RunRounds(found, self._version)
+
+    def _round(self, round_: _Open, ended: int, longest_ns: int, open_ns: int) -> Round:
+        outcome, at_s = self._outcome(round_, longest_ns, open_ns), round(round_.began / 1e9, 3)
+        if outcome not in ("led", "no leader"):
+            return Round(outcome, self._name, at_s, fault=round_.name)
+        first = bisect.bisect_left(self._writes, round_.began)
+        before = self._writes[bisect.bisect_left(self._writes, round_.began - QUIET_NS) : first]
+        during = self._writes[first : bisect.bisect_left(self._writes, ended)]
+        return Round(
+            outcome,
+            self._name,
+            at_s,
+            None if open_ns else _ms(longest_ns),
+            _longest_ms([before[-1], *during, ended]) if before else None,
+            _longest_ms(before) if len(before) > 1 else None,
+            round_.name,
+        )
+
+    def _outcome(self, round_: _Open, longest_ns: int, open_ns: int) -> Outcome:
+        if not self._complete:
+            return "unknown"
+        if not round_.verified:
+            return "not verified"
+        if round_.starved:
+            return "starved"
+        if max(open_ns, longest_ns) > bound_ns(self._world.run):
+            return "no leader"
+        return "unknown" if open_ns else "led"  # on a busy machine, the next fault may come too early
+
+
+def _all_arrived(end: End, run: RunOp) -> bool:
+    """Whether every report that the hosts wrote is in the history."""
+    streams = [end.streams.get(host) for host in run.ensemble]
+    return all(s is not None and s.sent is not None and s.sent == s.received for s in streams)
+
+
+def _longest_ms(times: list[int]) -> float:
+    return _ms(max(after - before for before, after in pairwise(times)))
+
+
+def _ms(ns: int) -> float:
+    return round(ns / 1e6, 3)

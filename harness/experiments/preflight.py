@@ -1,0 +1,242 @@
+"""Six fixed faults for a cluster that is about to go live: which promises held, and how long it had no leader.
+
+The faults come one after the other, each on an ensemble that has settled: every server follows one leader.  The leader
+is cut off for longer than the system's bounds, which tests both of them.  The end shows that the ensemble converges
+with all servers.  It is an ordinary run, judged by the same checkers.
+
+The answer is "yes" only if every fault was verified and no promise that the system makes was broken or left in doubt.
+A promise that no fault put to the test is "not tested", and the first line names it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from onethrone.checker.names import REPORTED
+from onethrone.checker.promises.base import Result, Valid
+from onethrone.checker.summary import Longest
+from onethrone.checker.verdict import Verdict
+from onethrone.harness import UsageError
+from onethrone.harness.common import files
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments.failover import words
+from onethrone.harness.experiments.failover.rounds import Outcome, Round, read_rounds
+from onethrone.harness.experiments.failover.schedules import workload
+from onethrone.harness.plan import generator
+from onethrone.harness.plan.schema import Plan, host_names
+from onethrone.harness.report.broken import PROMISES
+from onethrone.harness.runs.dry_run import RUN, system_there
+from onethrone.harness.runs.run import RunOutcome, carry_out
+from onethrone.harness.runs.scheduling import limits_of, value_of
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.limits import within
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.wording import listed
+
+FILE = "preflight.json"
+COLD_START, LEADER_CUT = "cold_start", "leader"
+
+CALM_S, REST_S = 3.0, 2.0
+"""Seconds before the first fault, and at least between two."""
+COLD_S = 1.0
+"""How long all servers are down."""
+
+FAULTS = {
+    "kill": ("kill the leader", Fault("kill", "kill", 0, targets="leader")),
+    "pause": ("pause the leader", Fault("pause", "pause", 0, targets="leader")),
+    LEADER_CUT: ("cut off the leader", Fault(LEADER_CUT, "partition", 0, targets="leader", shape="isolate")),
+    "follower": ("cut off a follower", Fault("follower", "partition", 0, targets="follower", shape="isolate")),
+    "one_way": ("cut one link one way", Fault("one_way", "partition", 0, targets="leader", shape="one-way")),
+    COLD_START: (
+        "start all servers cold",
+        Fault(COLD_START, "cold-start", 0, targets="all", params={"start": "together", "how": "kill"}),
+    ),
+}
+"""By the fault's id: what it does, in words, and the fault without its times."""
+
+Held = Literal["yes", "no", "unknown", "not tested", "not promised"]
+
+
+class PromiseHeld(msgspec.Struct, frozen=True):
+    """What became of one promise."""
+
+    promise: str
+    held: Held
+    why: str
+
+
+class FaultCost(msgspec.Struct, frozen=True):
+    """What one fault cost.  A time that was not measured is None."""
+
+    fault: str
+    outcome: Outcome | Literal["left out"]
+    without_leader_ms: float | None = None
+    without_writes_ms: float | None = None
+    why: str = ""
+
+
+class Preflight(msgspec.Struct, frozen=True, kw_only=True):
+    """The answer, as `preflight.json` holds it."""
+
+    valid: Valid
+    summary: str
+    system: str
+    hosts: int
+    promises: list[PromiseHeld]
+    faults: list[FaultCost]
+    run: str
+    """The folder of the run."""
+    longest: Longest = Longest()
+
+
+class PreparedRun(NamedTuple):
+    """What is to be done."""
+
+    plan: Plan
+    system: str
+    """What people call it."""
+    schedule: Schedule
+    left_out: Mapping[str, str]
+    """Faults that make no sense here, or that the plan does not allow, and why."""
+
+
+def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
+    """The plan with clients that write often, and the schedule.  Raises UsageError.
+
+    Servers that run already are looked for on their hosts: the schedule depends on their time-outs.
+    """
+    system, ensemble = system_there(plan, f"{plan.hosts.directory}/{RUN}")
+    profile, names, wanted = system.profile(), host_names(plan), plan.nemesis.kinds
+    run = value_of(plan, system, ensemble)
+    left_out = {} if cold_start else {COLD_START: "not asked for: --cold-start"}
+    for name, (_, fault) in FAULTS.items():
+        reasons = [why for host in names if (why := system.cannot(host).get(fault.kind))]
+        if reasons or (wanted and fault.kind not in wanted):
+            left_out[name] = reasons[0] if reasons else "not among the plan's kinds"
+    faults = [fault for name, (_, fault) in FAULTS.items() if name not in left_out]
+    schedule = _schedule(faults, len(names), 2 * profile.detect_s + 1, generator.act_s(run))
+    schedule, refused = within(schedule, limits_of(plan), names)
+    if not schedule.faults:
+        reasons = [f"{FAULTS[name][0]}: {why}" for name, why in (left_out | refused).items()]
+        raise UsageError("\n".join(["none of the faults is possible here", *reasons]))
+    settle_s = run["bounds"]["convergence_s"] + plan.time.start_s  # servers that were killed have to start first
+    nemesis = msgspec.structs.replace(plan.nemesis, kinds=(), triggers=0.0, settle_s=settle_s)
+    prepared = plan.replace(nemesis=nemesis, workload=workload(len(names)))
+    return PreparedRun(prepared, profile.title or profile.name, schedule, left_out | refused)
+
+
+def _schedule(faults: Iterable[Fault], servers: int, for_s: float, past_bounds_s: float) -> Schedule:
+    """Each fault lasts `for_s`; the leader's cut and the last phase last `past_bounds_s`."""
+    lengths_s = {COLD_START: COLD_S, LEADER_CUT: max(for_s, past_bounds_s)}
+    timed, at_s = [], CALM_S
+    for fault in faults:
+        lasts_s = lengths_s.get(fault.id, for_s)
+        timed.append(msgspec.structs.replace(fault, at_s=round(at_s + REST_S, 3), for_s=round(lasts_s, 3)))
+        at_s += REST_S + lasts_s
+    ends_s = round(at_s + REST_S, 3)
+    everyone_at_s = ends_s + for_s  # no server stays broken in act one, so act two shows all that it would
+    return Schedule(0, servers, everyone_at_s + past_bounds_s, CALM_S, ends_s, everyone_at_s, tuple(timed))
+
+
+def fly(prepared: PreparedRun, folder: Path, progress: Progress) -> tuple[Preflight, RunOutcome]:
+    """Carry it out, and keep everything in this folder.  Raises what `carry_out` does."""
+    file = folder / "schedule.json"
+    prepared.schedule.save(file)
+    nemesis = msgspec.structs.replace(prepared.plan.nemesis, schedule=str(file))
+    outcome = carry_out(prepared.plan.replace(nemesis=nemesis), folder / "runs", progress)
+    rounds = [each for found in read_rounds(outcome.folder.path).by_fault.values() for each in found]
+    found = answer(prepared, outcome.verdict, rounds, str(outcome.folder.path))
+    files.put(folder / FILE, msgspec.json.format(msgspec.json.encode(found), indent=1) + b"\n")
+    return found, outcome
+
+
+def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run: str = "") -> Preflight:
+    """What the run shows."""
+    by_fault = {each.fault: each for each in rounds}
+    costs = [_cost(name, by_fault.get(name), prepared.left_out.get(name, "")) for name in FAULTS]
+    doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out")]
+    valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
+    promises = [_held(result) for result in verdict.results if result.name not in REPORTED]
+    untested = [promise.promise for promise in promises if promise.held == "not tested"]
+    if valid is True and untested:
+        summary = f"Every promise that was tested held; not tested: {listed(untested)}"
+    elif valid is True:
+        summary = "Yes: every promise held"
+    elif valid is False:
+        summary = f"No: {listed(verdict.broken)} did not hold"
+    else:
+        what = [f"{FAULTS[cost.fault][0]}: {_said(cost)}" for cost in doubtful]
+        summary = f"Unknown: {[*verdict.reasons, *what][0]}"
+    return Preflight(
+        valid=valid,
+        summary=summary,
+        system=prepared.system,
+        hosts=prepared.schedule.servers,
+        promises=promises,
+        faults=costs,
+        run=run,
+        longest=verdict.longest,
+    )
+
+
+def _held(result: Result) -> PromiseHeld:
+    if not result.judged:
+        return PromiseHeld(result.name, "not promised", PROMISES[result.name])
+    if result.status == "not tested":
+        return PromiseHeld(result.name, "not tested", "; ".join(result.reasons))
+    held: dict[Valid, Held] = {True: "yes", False: "no", "unknown": "unknown"}
+    first = result.violations[0].message if result.violations else "; ".join(result.reasons)
+    return PromiseHeld(result.name, held[result.valid], PROMISES[result.name] if result.valid is True else first)
+
+
+def _cost(name: str, found: Round | None, left_out: str) -> FaultCost:
+    if left_out:
+        return FaultCost(name, "left out", why=left_out)
+    if found is None:
+        return FaultCost(name, "unknown", why="the run ended before it")
+    if name == COLD_START and found.without_leader_ms is not None and found.outcome == "no leader":
+        # A leader came.  The bound is for servers that run, and these had to start first.
+        return FaultCost(name, "led", found.without_leader_ms, found.without_writes_ms)
+    return FaultCost(name, found.outcome, found.without_leader_ms, found.without_writes_ms)
+
+
+# ---- in words --------------------------------------------------------------------------------------------------------
+
+
+def table(found: Preflight) -> str:
+    """The answer for the terminal."""
+    promises = [(promise.promise, promise.held, promise.why) for promise in found.promises]
+    faults = [
+        (FAULTS[cost.fault][0], words.length(cost.without_leader_ms), words.length(cost.without_writes_ms), _said(cost))
+        for cost in found.faults
+    ]
+    return "\n".join(
+        [
+            f"{found.summary}.  {found.system}, {found.hosts} servers.  {found.longest.sentence}".rstrip(),
+            "",
+            *_aligned([("promise", "held", ""), *promises]),
+            "",
+            *_aligned([("fault", "without a leader", "without writes", ""), *faults]),
+        ]
+    )
+
+
+def _said(cost: FaultCost) -> str:
+    """What is special about a fault; empty: nothing."""
+    said = {
+        "led": "",
+        "no leader": "no leader in time",
+        "not verified": "no host confirmed the fault",
+        "starved": "a host did not get the processor",
+        "unknown": "the next fault came too early, or reports are missing",
+    }
+    return cost.why or said.get(cost.outcome, cost.outcome)
+
+
+def _aligned(rows: list[tuple[str, ...]]) -> list[str]:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]

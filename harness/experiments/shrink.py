@@ -1,0 +1,221 @@
+"""Shrinking on hosts: the smallest schedule that still breaks a promise of a system that the simulator does not have.
+
+The search is that of the simulator (`harness.shrink.search`), but real runs answer its questions.  These take minutes,
+and a run on hosts does not fail each time.  So:
+
+1.  A case fails if `failures` of `tries` runs break the promise.  An unknown verdict is not a failure.
+2.  Faults are left out or simplified.  Times are not made shorter one by one, which would take hundreds of runs.
+3.  What a run showed is kept in `tried.jsonl` at once.  A search that goes on in the same folder asks nothing twice.
+
+    schedule.json   plan.toml    the smallest case: `onethrone run --schedule FOLDER` runs it again
+    tried.jsonl     runs/        what was tried
+    failing                      the run that the smallest case was last seen to fail in
+"""
+
+from __future__ import annotations
+
+import hashlib
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import msgspec
+
+from onethrone.checker.history import NO_JSON
+from onethrone.checker.plural import plural
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common import files
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments.bisect.bisection import Outcome, outcome_of
+from onethrone.harness.plan.file import save
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.runs.run import carry_out
+from onethrone.harness.runs.scheduling import over_limits
+from onethrone.harness.shrink.run import NotReproduced
+from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.nemesis.schedule import Schedule
+
+PLAN, SCHEDULE, TRYING = "plan.toml", "schedule.json", "trying.json"
+TRIED, RUNS, FAILING = "tried.jsonl", "runs", "failing"
+
+
+class Tried(msgspec.Struct, frozen=True):
+    """A run that was made for the search."""
+
+    schedule: str
+    promise: str
+    outcome: Outcome
+    run: str
+    """Its folder, in the search's."""
+    program: str = ""
+    """A digest of what was tested; "" in a file of an earlier version."""
+
+
+class ShrunkOnHosts(msgspec.Struct, frozen=True):
+    """What is left of a run."""
+
+    folder: Path
+    promise: str
+    system: str
+    faults: int
+    faults_before: int
+    runs: int
+    """Made on hosts, in all; those of earlier searches in the same folder count, too."""
+    took_s: float
+    whole: bool
+    """Nothing smaller was found: neither the budget nor an interruption ended it."""
+    interrupted: bool
+
+
+class HostTrials:
+    """The predicate: runs a case on the plan's hosts, unless that was done before."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        promise: str,
+        folder: Path,
+        *,
+        tries: int,
+        failures: int,
+        budget_s: float,
+        runs_max: int,
+        say: Callable[[str], None],
+    ) -> None:
+        """Raises UsageError for a folder that holds something else."""
+        self._plan, self._promise, self._folder, self._say = plan, promise, folder, say
+        self._tries, self._failures, self._until = tries, failures, time.monotonic() + budget_s
+        self.tried = _load(folder)
+        self._tried_max = len(self.tried) + runs_max
+        self._program = _program(plan)
+        if any(one.program not in ("", self._program) for one in self.tried):
+            raise UsageError(
+                "its runs tested another system, or other settings", where=str(folder), remedy="Choose another folder."
+            )
+        try:
+            folder.mkdir(parents=True, exist_ok=True)
+            (folder / TRIED).touch()  # marks the folder as a search's, even if the first run is interrupted
+        except OSError as error:
+            raise UsageError(f"{folder}: no run can be kept there: {error.strerror}") from None
+
+    def __call__(self, case: Case) -> Seeds:
+        """See `harness.shrink.search.Fails`.  Hosts have no seeds, so 0 stands for a failure."""
+        if over_limits(self._plan, case.schedule):
+            return ()  # a simpler fault may hit more servers
+        schedule = case.schedule.to_json()
+        known = [one for one in self.tried if (one.schedule, one.promise) == (schedule, self._promise)]
+        while (missing := self._failures - sum(one.outcome == "broken" for one in known)) > 0:
+            if len(known) + missing > self._tries:
+                return ()
+            known.append(self._run(case.schedule))
+        failing = next(one for one in known if one.outcome == "broken")
+        self._keep(case.schedule, failing)
+        return (0,)
+
+    def _run(self, schedule: Schedule) -> Tried:
+        if time.monotonic() > self._until or len(self.tried) >= self._tried_max:
+            raise BudgetSpent
+        trying = self._folder / TRYING
+        files.put(trying, schedule.to_json().encode())
+        plan = _with_schedule(self._plan, str(trying.resolve()))
+        outcome = carry_out(plan, self._folder / RUNS, Progress(quiet=True))
+        if outcome.repair:
+            raise HarnessError(outcome.repair)
+        if outcome.interrupted:
+            raise KeyboardInterrupt(outcome.failure)
+        found = Tried(
+            schedule.to_json(),
+            self._promise,
+            outcome_of(outcome.verdict, self._promise),
+            str(outcome.folder.path.relative_to(self._folder)),
+            self._program,
+        )
+        self.tried.append(found)
+        files.put(self._folder / TRIED, b"".join(msgspec.json.encode(one) + b"\n" for one in self.tried))
+        words = {"broken": f"{self._promise} is broken", "held": f"{self._promise} holds", "unknown": "unknown"}
+        self._say(f"run {len(self.tried)}, {plural(len(schedule.faults), 'fault')}: {words[found.outcome]}")
+        return found
+
+    def _keep(self, schedule: Schedule, failing: Tried) -> None:
+        """The smallest case so far."""
+        files.put(self._folder / SCHEDULE, schedule.to_json().encode())
+        save(_with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
+        link = self._folder / FAILING
+        link.unlink(missing_ok=True)
+        link.symlink_to(failing.run)
+
+
+def shrink_on_hosts(
+    plan: Plan,
+    schedule: Schedule,
+    promise: str,
+    out: Path,
+    *,
+    tries: int,
+    failures: int,
+    budget_s: float,
+    runs_max: int,
+    say: Callable[[str], None],
+) -> ShrunkOnHosts:
+    """The smallest schedule that breaks the promise on the plan's hosts, kept in `out` with all runs.
+
+    Interrupted (KeyboardInterrupt), it keeps the best so far.  Raises UsageError, NotReproduced and HarnessError.
+    """
+    began = time.monotonic()
+    fails = HostTrials(
+        plan, promise, out, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, say=say
+    )
+    case = Case(schedule, (0,), Knobs())
+    try:
+        reproduced = bool(fails(case))
+    except BudgetSpent:
+        reproduced = False
+    finally:
+        (out / TRYING).unlink(missing_ok=True)
+    if not reproduced:
+        faults, runs = plural(len(schedule.faults), "fault"), plural(len(fails.tried), "run")
+        often = "again" if failures == 1 else f"{failures} times"
+        raise NotReproduced(
+            f"{faults} did not break {promise} {often} in {runs}",
+            remedy="To continue, give the same --out with more --tries, more --runs or a larger --budget.",
+        )
+    search = Search(case, fails, servers_min=schedule.servers, slow=True)
+    try:
+        search.run()
+    except KeyboardInterrupt:
+        say("interrupted: the best so far is kept")
+        search.interrupted = True
+    (out / TRYING).unlink(missing_ok=True)
+    return ShrunkOnHosts(
+        folder=out,
+        promise=promise,
+        system=plan.system,
+        faults=len(search.best.faults),
+        faults_before=len(schedule.faults),
+        runs=len(fails.tried),
+        took_s=round(time.monotonic() - began, 1),
+        whole=search.whole,
+        interrupted=search.interrupted,
+    )
+
+
+def _program(plan: Plan) -> str:
+    tested = (plan.system, plan.system_settings, plan.hosts.systems, plan.ensemble, plan.bounds)
+    return hashlib.sha256(msgspec.json.encode(tested)).hexdigest()[:16]
+
+
+def _with_schedule(plan: Plan, schedule: str) -> Plan:
+    return plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=schedule, kinds=()))
+
+
+def _load(folder: Path) -> list[Tried]:
+    file = folder / TRIED
+    if not file.exists():
+        if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+            raise UsageError(f"{folder}: there is something in it already", remedy="Choose another folder.")
+        return []
+    try:
+        return [msgspec.json.decode(line, type=Tried) for line in files.read(file).splitlines()]
+    except (OSError, *NO_JSON) as error:
+        raise UsageError(f"{file}: it is damaged, so choose another folder: {error}") from None

@@ -1,0 +1,79 @@
+"""The schedule of a run, drawn from its seed: on hosts and in the simulator it is drawn in the same way."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+import msgspec
+
+from onethrone.checker import vocabulary
+from onethrone.checker.promises import convergence, stepping_down
+from onethrone.harness import UsageError
+from onethrone.nemesis import storm
+from onethrone.nemesis.faults import KINDS, usual
+from onethrone.nemesis.schedule import Schedule
+
+
+def draw(
+    run: Mapping[str, Any],
+    duration_s: float,
+    detect_s: float,
+    *,
+    abilities: Collection[str],
+    kinds: Collection[str] = (),
+    cannot: Collection[str] = (),
+    boot_s: float = 0.0,
+    restart_s: float = 0.0,
+    lasting: float = 0.0,
+    triggers: float = 0.0,
+    events: Collection[str] = (),
+    isolate_leader: bool | None = None,
+) -> Schedule:
+    """The schedule for a run whose op `run` has this value.
+
+    `abilities` are those of every host, `kinds` those to draw from (empty is the usual ones that hosts can do),
+    `cannot` kinds that make no sense for the system, `events` those that it reports, for which some faults wait
+    (`triggers`).  For `isolate_leader` see `nemesis.storm.draw`.  Raises ScheduleError.
+    """
+    about = msgspec.convert(run, vocabulary.RunOp)
+    if cannot:
+        kinds = [kind for kind in kinds or _able(abilities) if kind not in cannot]
+    return storm.draw(
+        run["seed"],
+        len(about.voters),
+        duration_s,
+        abilities=abilities,
+        kinds=kinds,
+        detect_s=detect_s,
+        act_s=act_s(run),
+        spared=about.quorums().spared(),
+        settle_s=storm.SETTLE_S + boot_s,
+        restart_s=restart_s,
+        lasting=lasting,
+        triggers=triggers,
+        events=tuple(events),
+        isolate_leader=isolate_leader,
+    )
+
+
+def act_s(run: Mapping[str, Any]) -> float:
+    """The length of an act at the end: a third longer than the claimed bounds, or it could prove nothing."""
+    about = msgspec.convert(run, vocabulary.RunOp)
+    stepping_down_ns = 0 if "stepping-down" in about.unjudged else stepping_down.bound_ns(about)
+    return round(4 / 3 * max(convergence.bound_ns(about), stepping_down_ns) / 1e9, 3)
+
+
+def check_events(schedule: Schedule, events: Collection[str], where: str) -> None:
+    """Whether the system has every event that a fault waits for.  Raises UsageError."""
+    for fault in schedule.faults:
+        if fault.when is not None and fault.when.event not in events:
+            raise UsageError(
+                f"{fault.id}: when.event: the system has no event {fault.when.event!r}",
+                where=where,
+                remedy=f"It has: {', '.join(events)}." if events else "It has none, so no fault can wait for one.",
+            )
+
+
+def _able(abilities: Collection[str]) -> list[str]:
+    return [kind for kind in usual() if not KINDS[kind].needs or KINDS[kind].needs in abilities]

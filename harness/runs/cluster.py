@@ -1,0 +1,124 @@
+"""The hosts of a run: made here or given, connected, looked at, and known by the addresses that their peers use.
+
+    with cluster(plan, progress) as hosts:
+        hosts.remotes["n1"].run(["hostname"])
+        hosts.addresses["n1"]                  # ('10.42.0.1',)
+
+The first address of a host is the one that goes into the servers' configuration; packets between hosts are told apart
+by all of them (`harness.hosts.reach`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from onethrone.harness import UnusableHosts
+from onethrone.harness.common import signals
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.hosts import own_clock, reach, root
+from onethrone.harness.hosts.check import HostReport, check_hosts
+from onethrone.harness.hosts.outside import command
+from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.provision.base import Hosts, Outside
+from onethrone.harness.hosts.reach import Reach
+from onethrone.harness.hosts.ssh import SshTransport
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
+from onethrone.harness.plan.hosts import HostsPlan, host_spec
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.runs import consent
+from onethrone.harness.systems.base import ServerPort
+
+
+@dataclass(frozen=True)
+class Cluster:
+    """Hosts that are up and connected.  `abilities`: by host and ability, "" or the reason why it is not there."""
+
+    remotes: dict[str, Remote]
+    addresses: Mapping[str, tuple[str, ...]]
+    abilities: Mapping[str, Mapping[str, str]]
+    privilege: dict[str, str]
+    """What a command on the host begins with to run as root: "" or "sudo -n "."""
+    outside: Outside | None = None
+    """Who has power over whole hosts."""
+    keep: bool = False
+    """Whether the run's files stay on the hosts."""
+
+
+@contextlib.contextmanager
+def cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[Cluster]:
+    """The plan's hosts for as long as the block lasts, to run servers and faults on them.
+
+    UsageError with every reason, one a line, when they are not fit for a run: nobody allowed it, a host cannot be used,
+    two do not reach each other, a port is taken.
+    """
+    consent.check(plan.hosts)
+    spec = host_spec(plan.hosts)
+    with contextlib.ExitStack() as stack:
+        if spec.made:
+            progress.say(f"making {spec.text}")
+        made = stack.enter_context(registry.hosts_for(spec, progress.say, keep=keep))
+        progress.say(f"checking {', '.join(made.names)}")
+        reports = check_hosts(made.names, made.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)
+        _refuse_unusable(reports)
+        remotes, privilege = stack.enter_context(connected(made.names, made.ssh_config, plan.hosts.ssh))
+        ports = () if plan.attach.wanted else system_of(plan).profile().ports  # of servers that run, they are in use
+        found = _reach(remotes, made, plan.hosts, ports, privilege)
+        found.refuse()
+        outside = Outside(tuple(shlex.split(plan.hosts.outside))) if plan.hosts.outside else made.outside
+        able = {
+            report.host: {
+                **report.abilities,
+                **own_clock.abilities(report.facts, plan.hosts.allow_host_clock),
+                **command.abilities(outside, report.host),
+            }
+            for report in reports
+        }
+        yield Cluster(remotes, found.addresses, able, privilege, outside, keep)
+
+
+def check_together(
+    made: Hosts, plan: HostsPlan, ports: Sequence[ServerPort], *, accept_new: bool = False
+) -> tuple[list[HostReport], Reach]:
+    """What `cluster` finds out about hosts, each for itself and between those that can be used."""
+    reports = check_hosts(made.names, made.ssh_config, plan.ssh, accept_new=accept_new, directory=plan.directory)
+    usable = [report.host for report in reports if report.usable]
+    with connected(usable, made.ssh_config, plan.ssh, accept_new=accept_new) as (remotes, privilege):
+        return reports, _reach(remotes, made, plan, ports, privilege)
+
+
+@contextlib.contextmanager
+def connected(
+    names: Sequence[str], ssh_config: Path | None, ssh: SshTransport, *, accept_new: bool = False
+) -> Iterator[tuple[dict[str, Remote], dict[str, str]]]:
+    """A connection to each host, and what makes its user root."""
+    with contextlib.ExitStack() as stack:
+        remotes = {name: Remote(name, ssh_config, ssh=ssh, accept_new=accept_new) for name in names}
+        for remote in remotes.values():
+            stack.enter_context(remote)
+        signals.on_all(Remote.measure, remotes.values(), CONNECTING_AT_ONCE)
+        privileges = signals.on_all(root.privilege_of, remotes.values(), CONNECTING_AT_ONCE)
+        yield remotes, dict(zip(names, privileges, strict=True))
+
+
+def _reach(
+    remotes: Mapping[str, Remote],
+    made: Hosts,
+    plan: HostsPlan,
+    ports: Sequence[ServerPort],
+    privilege: Mapping[str, str],
+) -> Reach:
+    return reach.look(remotes, made, ports, privilege, network=plan.network, given=plan.addresses)
+
+
+def _refuse_unusable(reports: Sequence[HostReport]) -> None:
+    unusable = [(r.host, f) for r in reports for f in r.findings if f.level == "unusable"]
+    if unusable:
+        remedies = dict.fromkeys(finding.remedy for _, finding in unusable if finding.remedy)
+        raise UnusableHosts(
+            [f"{host}: {finding.what}" for host, finding in unusable],
+            remedy="\n  ".join([*remedies, "`onethrone hosts check` shows everything."]),
+        )
