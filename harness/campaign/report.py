@@ -25,10 +25,8 @@ from onethrone.harness.campaign.tally import Counted, Group
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.report.columns import visible
 from onethrone.harness.report.document import Document
-from onethrone.harness.report.page import short
-from onethrone.harness.report.times import lasting
+from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.results import version
 from onethrone.harness.simulator import marks
 
@@ -371,7 +369,7 @@ def render(view: dict[str, Any]) -> str:
 
 
 def _ms(ms: float) -> str:
-    return lasting(round(ms * 1e6))
+    return duration(round(ms * 1e6))
 
 
 def _points(curve: Iterable[tuple[int, int]]) -> str:
@@ -385,8 +383,8 @@ _PAGE = Document(
     "onethrone.harness.campaign",
     "morning.html",
     "morning.css",
-    lasting=lambda s: lasting(round(s * 1e9)),
+    duration=lambda s: duration(round(s * 1e9)),
     ms=_ms,
-    short=short,
+    thousands=thousands,
     points=_points,
 )

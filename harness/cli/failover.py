@@ -133,12 +133,12 @@ def failover(
     )
     made = folders.resumed(place) if resume else folders.create(results.resolve(), NAME)
     progress = Progress(quiet=quiet)
-    progress.say(f"this measurement is kept in {made.path}")
+    progress.log(f"this measurement is kept in {made.path}")
     try:
         with made.in_progress(has_verdict=False):
             found = Measurement(made.path, plan, progress, before).carry_out()
     except BaseException:  # whatever ended it, it can go on
-        progress.say(f"go on with: onethrone failover --resume {shlex.quote(str(made.path))}")
+        progress.log(f"go on with: onethrone failover --resume {shlex.quote(str(made.path))}")
         raise
     if as_json:
         click.echo(json.dumps(json.loads((made.path / figures.FILE).read_bytes()) | {"folder": str(made.path)}))

@@ -96,7 +96,7 @@ def preflight(
 
     progress = Progress(quiet=quiet)
     for line in said:
-        progress.say(line)
+        progress.log(line)
     made = folders.create(results.resolve(), NAME)
     with made.in_progress(has_verdict=False):
         found, outcome = flights.fly(prepared, made.path, progress)

@@ -94,9 +94,9 @@ def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
     """Print the Markdown, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
     from onethrone.checker.verdict import check
     from onethrone.harness.campaign.markdown import of_night
-    from onethrone.harness.report.markdown import of_run
+    from onethrone.harness.report.markdown import run_markdown
 
-    text = of_night(path) if folders.is_campaign(path) else of_run(path, check(path))
+    text = of_night(path) if folders.is_campaign(path) else run_markdown(path, check(path))
     if out is not None:
         files.put(out, text.encode())
     if as_json:

@@ -173,7 +173,7 @@ def run(
         said.append(f"the bug {plan.ensemble.bug} is planted in {where}; --bug none leaves it out")
     progress = Progress(quiet=quiet)
     for line in said:
-        progress.say(line)
+        progress.log(line)
     outcome = carry_out(plan, results, progress, keep=keep)
     click.echo(json.dumps(outcome.to_json()) if as_json else outcome.summary)
     if as_json and outcome.repair:

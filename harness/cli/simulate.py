@@ -170,7 +170,7 @@ def simulate_command(
             return _one_bug(keeper, sizes, progress, as_json)
         if spec.bug == "all":
             numbers = range(SEED_MAX) if seeds is None else _seeds(seeds)
-            found = search(spec, numbers, workers, progress.say, sizes, guided)
+            found = search(spec, numbers, workers, progress.log, sizes, guided)
             click.echo(json.dumps(found.to_json()) if as_json else found.summary)
             return exit_codes.of(found.valid)
         return _many(keeper, given, seeds, until, workers, scheduler or "", progress, as_json)
@@ -198,13 +198,13 @@ def _one_bug(keeper: _Keeper, sizes: Sequence[int], progress: SeedsProgress, as_
     """Looks for one bug, and keeps the run that shows it."""
     keeper.check_place()
     if keeper.spec.guided:
-        progress.say(f"looking for {keeper.spec.bug} by guided search; this may take a few minutes")
+        progress.log(f"looking for {keeper.spec.bug} by guided search; this may take a few minutes")
     found = find(keeper.spec, range(SEED_MAX), sizes)
     if found.recipe is None:
         text = f"{found.bug} broke no {found.promise} in {plural(found.runs, 'run')}, {found.took_s:.1f} s of a core"
         click.echo(json.dumps(Found((found,)).to_json()) if as_json else text)
         return exit_codes.of("unknown")
-    progress.say(f"{found.in_words} of a core")
+    progress.log(f"{found.in_words} of a core")
     keeper.spec = keeper.spec._replace(servers=found.servers)
     return _one(keeper, found.recipe if found.guided else keeper.recipe(found.recipe.seed), as_json)
 
@@ -344,7 +344,7 @@ def _many(
         workers = dask_workers(scheduler, progress.quiet)
     sweep = Sweep(keeper.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
     if keeper.spec.guided:
-        progress.say(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
+        progress.log(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
     progress.begin(len(numbers) if isinstance(numbers, range) else None, until_s)
     try:
         tally = sweep.run()

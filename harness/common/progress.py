@@ -49,7 +49,7 @@ class Progress:
         """Count from now if the clock is held, so that times are those of the history that begins."""
         self._start = self._start or time.monotonic()
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         LOG.info("%s", text)
         if self._quiet:
             return

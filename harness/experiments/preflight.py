@@ -28,7 +28,7 @@ from onethrone.harness.experiments.failover.rounds import Outcome, Round, read_r
 from onethrone.harness.experiments.failover.schedules import workload
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, host_names
-from onethrone.harness.report.broken import PROMISES
+from onethrone.harness.report.violations import PROMISES
 from onethrone.harness.runs.dry_run import RUN, system_there
 from onethrone.harness.runs.run import RunOutcome, carry_out
 from onethrone.harness.runs.scheduling import limits_of, value_of

@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 from onethrone.checker.history import Op
 from onethrone.harness.replay.messages import Message
-from onethrone.harness.report.columns import visible
+from onethrone.harness.report.formatting import visible
 
 HEADER = "(?<host>\\S+) (?<clock>\\{\\S*\\}) (?<time>\\S+) (?<event>.*)\n\n"
 _ARRIVAL, _STATE, _SENDING = 0, 1, 2

@@ -20,7 +20,17 @@ from onethrone.checker.history import NAMES, Op, read
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.harness.common import files
 from onethrone.harness.report import elections
-from onethrone.harness.report.broken import (
+from onethrone.harness.report.causes import Causes
+from onethrone.harness.report.clients import ClientRows
+from onethrone.harness.report.connectivity import connectivity
+from onethrone.harness.report.explanation import why
+from onethrone.harness.report.faults import FaultRow, Faults
+from onethrone.harness.report.formatting import Strings, compact, mapping, pretty, stat, texts, visible, words
+from onethrone.harness.report.groups import GroupRows
+from onethrone.harness.report.history_lines import Lines
+from onethrone.harness.report.lanes import US, Lane, Reign, shared_epochs, time_elections
+from onethrone.harness.report.messages import exchanged, undelivered
+from onethrone.harness.report.violations import (
     FORMULA_0_1,
     SPANS,
     VIOLATIONS_MAX,
@@ -31,16 +41,6 @@ from onethrone.harness.report.broken import (
     sentence,
     violations_of,
 )
-from onethrone.harness.report.causes import Causes
-from onethrone.harness.report.clients import ClientRows
-from onethrone.harness.report.columns import Strings, compact, mapping, pretty, stat, texts, visible, words
-from onethrone.harness.report.exchanged import exchanged, undelivered
-from onethrone.harness.report.explained import why
-from onethrone.harness.report.faults import FaultRow, Faults
-from onethrone.harness.report.groups import GroupRows
-from onethrone.harness.report.hearing import hearing
-from onethrone.harness.report.lanes import US, Lane, Reign, shared_epochs, time_elections
-from onethrone.harness.report.ops import Lines
 
 CONTEXT_OPS = 12
 """Minimum number of ops that the page includes before and after each proof."""
@@ -154,7 +154,7 @@ def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str,
     reigns = sorted((r for lane in found.lanes.values() for r in lane.reigns()), key=lambda r: r.since)
     hosts = _hosts(found)
     names = [host["name"] for host in hosts]
-    links, gaps = hearing(history, names, groups.shown, groups.members.get(groups.shown, ()))
+    links, gaps = connectivity(history, names, groups.shown, groups.members.get(groups.shown, ()))
     time_elections(reigns, gaps)
     times_of_faults = [(*fault.possible(found.end), fault.id) for fault in faults if fault.happened]
     for reign in reigns:

@@ -17,10 +17,9 @@ from typing import Any
 
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
-from onethrone.harness.report.columns import visible
 from onethrone.harness.report.faults import FaultRow
+from onethrone.harness.report.formatting import timestamp, visible
 from onethrone.harness.report.lanes import ESTABLISHED, Lane
-from onethrone.harness.report.times import clock
 from onethrone.nemesis.wording import listed
 
 NAMED_MAX = 3
@@ -90,7 +89,7 @@ class Causes:
             f"first lost value, {first.value}, was acknowledged" if first.f == "create" else "first lost value was read"
         )
         cause = (
-            f"The {what} at {clock(first.time)}{f' through {first.server}' if first.server else ''}, "
+            f"The {what} at {timestamp(first.time)}{f' through {first.server}' if first.server else ''}, "
             f"under {self._in_force(first.time)}."
         )
         if self.group is not None:  # the history does not say which group holds a value
@@ -98,7 +97,7 @@ class Causes:
         cause += f" {lane.host} was {_state(lane, first.time)} then."
         later = (t for t in lane.transitions if t.time > first.time and (t.follows(t.epoch) or t.state >= ESTABLISHED))
         if (joined := next(later, None)) is not None:
-            cause += f" From {clock(joined.time)} it was {_state(lane, joined.time)}."
+            cause += f" From {timestamp(joined.time)} it was {_state(lane, joined.time)}."
         return {"cause": cause, "committed": first.time}
 
 

@@ -48,7 +48,7 @@ class Document:
             trim_blocks=True,
             lstrip_blocks=True,
         )
-        environment.filters.update(self._filters, counted=plural)
+        environment.filters.update(self._filters, plural=plural)
         return environment.get_template(self._name)
 
     @cached_property

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.checker.history import Op
-from onethrone.harness.report.columns import compact, mapping, stat, texts, visible
+from onethrone.harness.report.formatting import compact, mapping, stat, texts, visible
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.targets import WORDS
 from onethrone.nemesis.wording import after_event, listed

@@ -12,9 +12,9 @@ from itertools import groupby
 from typing import Any
 
 from onethrone.checker.history import Op
-from onethrone.harness.report.broken import Judged
-from onethrone.harness.report.columns import Strings, mapping, stat, texts, visible, whole
+from onethrone.harness.report.formatting import Strings, mapping, stat, texts, visible, whole
 from onethrone.harness.report.lanes import Lane, Reign, shared_epochs
+from onethrone.harness.report.violations import Judged
 
 GROUPS_MAX = 200
 """Maximum number of groups that have a row."""

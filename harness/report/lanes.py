@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.harness.report.columns import Strings, column, compact, mapping, whole
+from onethrone.harness.report.formatting import Strings, column, compact, mapping, whole
 
 DOWN, STARTING = 0, 1
 _ROLES = {"LOOKING": 2, "FOLLOWING": 3, "LEADING": 4, "OBSERVING": 5}

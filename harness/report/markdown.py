@@ -18,10 +18,10 @@ from onethrone.checker.names import rank
 from onethrone.checker.promises.base import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.report.broken import PROMISES
-from onethrone.harness.report.columns import mapping, visible
+from onethrone.harness.report.formatting import mapping, visible
 from onethrone.harness.report.narrative import story
 from onethrone.harness.report.page import began
+from onethrone.harness.report.violations import PROMISES
 from onethrone.harness.results import packed, version
 from onethrone.nemesis.wording import listed
 
@@ -31,7 +31,7 @@ LINE_MAX = 1000
 """Maximum length of each."""
 
 
-def of_run(path: Path, verdict: Verdict) -> str:
+def run_markdown(path: Path, verdict: Verdict) -> str:
     """The Markdown of a run's folder, or of a bare history.  Raises HistoryError."""
     broken = min(verdict.violations, key=lambda found: (rank(found.promise), found.time), default=None)
     run, proofs = _quoted(path, broken.ops if broken else ())

@@ -46,7 +46,7 @@ def story(ops: Iterable[Op], verdict: Verdict, promise: str) -> str:
     return "; ".join(told) + "."
 
 
-def in_words(op: Op) -> str:
+def describe_op(op: Op) -> str:
     """What an op of a server, the nemesis or the controller says, by itself."""
     value = op.value if isinstance(op.value, dict) else {}
     if op.process == "nemesis":

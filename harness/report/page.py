@@ -16,10 +16,9 @@ from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command as usual_command
 from onethrone.harness.report.build import build
 from onethrone.harness.report.bundle import bundle
-from onethrone.harness.report.columns import mapping, words
+from onethrone.harness.report.columns import parted
 from onethrone.harness.report.document import Document
-from onethrone.harness.report.packed import parted
-from onethrone.harness.report.times import clock, lasting
+from onethrone.harness.report.formatting import duration, mapping, thousands, timestamp, words
 from onethrone.harness.results import version
 from onethrone.harness.results.extras import optional
 from onethrone.harness.results.folder import STAMP
@@ -111,9 +110,11 @@ def scripts() -> dict[str, str]:
     return {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".js")}
 
 
-def short(number: int) -> str:
-    """A count with its thousands set apart by a thin space."""
-    return f"{number:,}".replace(",", "\u202f")
-
-
-_PAGE = Document("onethrone.harness.report", "page.html", "static/board.css", clock=clock, lasting=lasting, short=short)
+_PAGE = Document(
+    "onethrone.harness.report",
+    "page.html",
+    "static/board.css",
+    timestamp=timestamp,
+    duration=duration,
+    thousands=thousands,
+)

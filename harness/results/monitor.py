@@ -89,7 +89,7 @@ class ClusterMonitor:
 
     def say(self, what: str) -> None:
         """To whoever looks on, at once."""
-        self._progress.say(what)
+        self._progress.log(what)
 
     def lost(self, host: str) -> None:
         """Nothing more will be heard of this host.  Where nothing is of any, the run ends."""
@@ -110,9 +110,9 @@ class ClusterMonitor:
             if isinstance(value.get("epoch"), int):
                 self._epochs.add((group, value["epoch"]))
             if group is None:  # one of many is no news
-                self._progress.say(f"{host} leads {self.epoch_word} {value.get('epoch')}")
+                self._progress.log(f"{host} leads {self.epoch_word} {value.get('epoch')}")
         elif _leads(before) and not _leads(value) and group is None:
-            self._progress.say(f"{host} stopped leading: {value.get('reason') or value.get('role')}")
+            self._progress.log(f"{host} stopped leading: {value.get('reason') or value.get('role')}")
 
     def view(self, broken: Iterable[str] = ()) -> View:
         """What the nemesis may know now; `broken` are the servers that stay broken until the second act."""

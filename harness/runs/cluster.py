@@ -59,9 +59,9 @@ def cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[C
     spec = host_spec(plan.hosts)
     with contextlib.ExitStack() as stack:
         if spec.made:
-            progress.say(f"making {spec.text}")
-        made = stack.enter_context(registry.hosts_for(spec, progress.say, keep=keep))
-        progress.say(f"checking {', '.join(made.names)}")
+            progress.log(f"making {spec.text}")
+        made = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
+        progress.log(f"checking {', '.join(made.names)}")
         reports = check_hosts(made.names, made.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)
         _refuse_unusable(reports)
         remotes, privilege = stack.enter_context(connected(made.names, made.ssh_config, plan.hosts.ssh))

@@ -28,7 +28,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.watch.scene import PHASES
+from onethrone.harness.watch.status import PHASES
 from onethrone.nemesis.conductor import (
     ARM,
     START,
@@ -142,13 +142,13 @@ class ConductorOnHosts:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
         if not (awaited := self._awaited()):
             return 0.0
-        self._progress.say(f"the next fault waits for {listed(sorted(awaited))} to be back")
+        self._progress.log(f"the next fault waits for {listed(sorted(awaited))} to be back")
         began, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_left_s)
         while (awaited := self._awaited()) and not self._ends_within(REJOIN_POLL_S):
             if time.monotonic() - began > deadline_s:
                 self._overdue |= awaited
                 late = listed(sorted(awaited))
-                self._progress.say(
+                self._progress.log(
                     f"{late} did not rejoin within {deadline_s:.0f} s; faults over the limit are skipped"
                 )
         waited_s = time.monotonic() - began
@@ -165,7 +165,7 @@ class ConductorOnHosts:
         """Waits until every server follows one leader; returns how long that took, in seconds."""
         began = time.monotonic()
         if not self._observer.wait(lambda seen: seen.converged(self._addresses), deadline_s):
-            self._progress.say(f"not every server follows one leader after {deadline_s:g} s; going on")
+            self._progress.log(f"not every server follows one leader after {deadline_s:g} s; going on")
         return time.monotonic() - began
 
     def _await_leader(self, due: Due) -> float:
@@ -206,9 +206,9 @@ class ConductorOnHosts:
             for note in notes:
                 self._record.note(note.process, note.type, note.f, note.value, error=note.error, at=note.at)
         for words in filter(None, map(_words, notes)):
-            self._progress.say(words)
+            self._progress.log(words)
         for failure in given_up:
-            self._progress.say(f"{failure.message}; no more faults are injected")
+            self._progress.log(f"{failure.message}; no more faults are injected")
         return [what for what in todo if not isinstance(what, Note)]
 
     def _track_stops(self, notes: list[Note]) -> list[UndoFailure]:

@@ -142,7 +142,7 @@ def carry_out(
     progress.hold_clock()
     given, left_out = scheduling.given_schedule(plan)
     if left_out:
-        progress.say(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
+        progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
     if given is None:
         if not plan.attach.wanted:  # whatever the hosts will be able to do, its times are the same
             scheduling.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
@@ -175,7 +175,7 @@ def carry_out(
                 hosts_failed = isinstance(error, HostError)
                 LOG.exception("the run ended before its time")
                 refusal = error if refuse_logs and isinstance(error, UnreadableLog) else None
-                progress.say(f"the run ended before its time: {'a log is not understood' if refusal else failure}")
+                progress.log(f"the run ended before its time: {'a log is not understood' if refusal else failure}")
             finally:
                 folder.end()
             repair = run.repair()
@@ -189,7 +189,7 @@ def carry_out(
 
 def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False) -> RunOutcome:
     """Check the history of a run's folder, and write results.json and the report."""
-    progress.say("checking the history")
+    progress.log("checking the history")
     verdict = check(folder.history)
     if failure and verdict.valid is True:
         why = f"the history broke no promise, but the run did not finish: {_first_line(failure).rstrip('.')}"
@@ -252,12 +252,12 @@ class _HostsRun:
             hosts = dataclasses.replace(found, abilities=scheduling.usable(found.abilities, system))
             schedule, left_out = scheduling.choose(self.plan, system, ensemble, hosts.abilities, given)
             if left_out:
-                self.progress.say(f"left out of the schedule, to keep to its limits: {left_out}")
+                self.progress.log(f"left out of the schedule, to keep to its limits: {left_out}")
             schedule.save(self.folder.schedule)
             record = Recorder(self.folder.history)
             try:
                 self.folder.begin()
-                self.progress.say(f"this run is kept in {self.folder.path}")
+                self.progress.log(f"this run is kept in {self.folder.path}")
                 begun = record.note("controller", "info", "run", scheduling.value_of(self.plan, system, ensemble))
                 run = msgspec.convert(begun.value, RunOp)
                 epoch = system.profile().epoch_word
@@ -287,7 +287,7 @@ class _HostsRun:
     def system(self, hosts: Cluster, directory: str) -> tuple[System, Ensemble]:
         """The system under test on these hosts, and who takes part."""
         if self.plan.attach.wanted:
-            self.progress.say("looking for the servers that run there")
+            self.progress.log("looking for the servers that run there")
             return attach(self.plan, hosts, directory)
         places = {name: Place(name, sid, hosts.addresses[name][0], directory) for sid, name in enumerate(self.names, 1)}
         ensemble = ensemble_of(self.plan, places)
@@ -316,7 +316,7 @@ class _HostsRun:
             if mapped or schedule.needs(storm.MOUNT):
                 fleet.mount_data(self.plan.time.start_s, mapped=mapped)
             fleet.start_servers(self.plan.time.start_s)
-            self.progress.say("servers are started; waiting for a first leader")
+            self.progress.log("servers are started; waiting for a first leader")
             prepared_first = system.profile().groups_prepared
             self.wait_for(
                 ClusterMonitor.running if prepared_first else ClusterMonitor.converged, fleet, system, hosts, observer
@@ -392,7 +392,7 @@ class _HostsRun:
         unreadable = self.unreadable_logs(fleet, system, observer)
         # The servers hold the ports that are to be tried.
         fleet.stop_servers(self.plan.time.collect_s)
-        self.progress.say("no first leader came; trying once more whether the hosts reach each other")
+        self.progress.log("no first leader came; trying once more whether the hosts reach each other")
         self.hindered = hindrances(hosts, system)
         for name, stranger in observer.strangers().items():
             self.hindered[name] = (
@@ -456,20 +456,20 @@ class _HostsRun:
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
             self.read_back(workload, reason)
-        self.progress.say(f"{plural(observer.epochs, observer.epoch_word)} had an established leader")
+        self.progress.log(f"{plural(observer.epochs, observer.epoch_word)} had an established leader")
         fleet.stop_servers(max(5.0, deadline - time.monotonic()))
         streams = fleet.drain(max(5.0, deadline - time.monotonic()))
         reason = reason or "; ".join(map(_first_line, fleet.errors))
         if not reason:  # where a host was lost, nothing is judged that rests on its silence
-            self.progress.say("trying once more whether the hosts reach each other")
+            self.progress.log("trying once more whether the hosts reach each other")
             self.hindered = hindrances(hosts, system)
             for why in self.hindered.values():
-                self.progress.say(why)
+                self.progress.log(why)
         own: dict[str, Path] = {}
         try:
             own = {name: self.folder.host(name) for name in self.names}
         except OSError as error:
-            self.progress.say(f"logs and journals are not fetched: {_in_words(error, self.folder)}")
+            self.progress.log(f"logs and journals are not fetched: {_in_words(error, self.folder)}")
         else:
             fleet.inspect(own, max(5.0, deadline - time.monotonic()))
         # Before logs are fetched, which may fill the disk.
@@ -477,18 +477,18 @@ class _HostsRun:
         ended |= {"hindered": self.hindered} if self.hindered else {}
         record.note("controller", "info", "end", ended)
         for problem in fleet.collect(own, max(5.0, deadline - time.monotonic())) if own else ():
-            self.progress.say(problem)
+            self.progress.log(problem)
 
     def read_back(self, workload: Workload, reason: str) -> None:
         """The end of the clients: final reads, unless the run failed."""
         workload.stop(10.0)
         if not reason:
-            self.progress.say("reading everything back from every server")
+            self.progress.log("reading everything back from every server")
             unread = workload.read_all(self.plan.time.collect_s / 2)
             if unread:
-                self.progress.say(f"no final read of {', '.join(unread)}")
+                self.progress.log(f"no final read of {', '.join(unread)}")
         counts = ", ".join(f"{count} {outcome}" for outcome, count in workload.counts["create"].items())
-        self.progress.say(f"writes: {counts or 'none'}")
+        self.progress.log(f"writes: {counts or 'none'}")
 
 
 def hindrances(hosts: Cluster, system: System) -> dict[str, str]:

@@ -11,13 +11,12 @@ from urllib.parse import urlencode
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from onethrone.harness.report.page import short
-from onethrone.harness.report.times import clock, lasting
+from onethrone.harness.report.formatting import duration, thousands, timestamp
 from onethrone.harness.serve import nights
 from onethrone.harness.serve.catalogue import FILTERS, CatalogueRow, Query, choices, select
 from onethrone.harness.serve.tree import NotThere, Tree
 from onethrone.harness.serve.watching import Watched
-from onethrone.harness.watch.scene import PHASES, WINDOW_NS, Scene
+from onethrone.harness.watch.status import PHASES, WINDOW_NS, RunStatus
 
 PAGE_ROWS = 200
 FILES_MAX = 2000
@@ -50,7 +49,7 @@ def _environment() -> Environment:
         trim_blocks=True,
         lstrip_blocks=True,
     )
-    environment.filters.update(clock=clock, lasting=lasting, short=short, size=size, whole=whole)
+    environment.filters.update(timestamp=timestamp, duration=duration, thousands=thousands, size=size, whole=whole)
     return environment
 
 
@@ -61,7 +60,7 @@ def _render(name: str, **what: Any) -> bytes:
 def whole(ns: float) -> str:
     """How long in whole seconds: what goes on does not flicker."""
     seconds = max(0, int(ns / 1e9))
-    return f"{seconds} s" if seconds < 60 else lasting(seconds * 10**9)
+    return f"{seconds} s" if seconds < 60 else duration(seconds * 10**9)
 
 
 def size(number: int) -> str:
@@ -204,7 +203,7 @@ def waiting(*, part: bool) -> bytes:
     return _render("waiting_part.html" if part else "waiting.html")
 
 
-def _strip(scene: Scene, host: str, now: int, window: int) -> list[_Band]:
+def _strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
     return [
         _Band(*_place(begins, ends, now, window), *_css(stretch.kind, stretch.epoch))
         for begins, ends, stretch in scene.stretches(host, now - window, now)
@@ -212,7 +211,7 @@ def _strip(scene: Scene, host: str, now: int, window: int) -> list[_Band]:
     ]
 
 
-def _fault_strip(scene: Scene, host: str, now: int, window: int) -> list[_Band]:
+def _fault_strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
     return [
         _Band(
             *_place(max(fault.since, now - window), fault.until or now, now, window),

@@ -12,7 +12,7 @@ from collections import OrderedDict
 from pathlib import Path
 
 from onethrone.harness.serve.tree import NotThere, Tree
-from onethrone.harness.watch.follow import Follower
+from onethrone.harness.watch.watcher import HistoryWatcher
 from onethrone.nemesis.schedule import ScheduleError, parse
 
 FOLLOWED_MAX = 8
@@ -26,7 +26,7 @@ class Watched:
 
     def __init__(self, tree: Tree, folder: Path) -> None:
         self.lock = threading.Lock()
-        self.follower = Follower(folder / "history.jsonl", lambda: tree.open(folder / "history.jsonl"))
+        self.follower = HistoryWatcher(folder / "history.jsonl", lambda: tree.open(folder / "history.jsonl"))
         self._tree = tree
         self._folder = folder
 

@@ -17,7 +17,7 @@ import msgspec
 
 from onethrone.checker.history import Op
 from onethrone.checker.promises.base import Violation
-from onethrone.harness.report.narrative import in_words
+from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.results.explained import FirstDifference
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.nemesis.schedule import SEED_MAX, Schedule
@@ -104,4 +104,4 @@ def _does(op: Op) -> tuple[Any, ...]:
 
 
 def _words(op: Op | None) -> str:
-    return "it reports nothing more" if op is None else f"{in_words(op)}, at {op.time / 1e9:.3f} s"
+    return "it reports nothing more" if op is None else f"{describe_op(op)}, at {op.time / 1e9:.3f} s"

@@ -24,7 +24,7 @@ class SeedsProgress:
         self._until_s = 0.0
         self._said_at = time.monotonic()
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         if not self.quiet:
             print(text, file=sys.stderr, flush=True)
 
@@ -59,7 +59,7 @@ class SeedsProgress:
         elif time.monotonic() - self._said_at >= LINE_EVERY_S:
             self._said_at = time.monotonic()
             seeds = f"{tally.runs} of {plural(self._total, 'seed')}" if self._total else plural(tally.runs, "seed")
-            self.say(f"{tally.wall_s:7.1f}s  {seeds}, {figures}")
+            self.log(f"{tally.wall_s:7.1f}s  {seeds}, {figures}")
 
     def end(self) -> None:
         if self._bar is not None:

@@ -58,7 +58,7 @@ class Fork(NamedTuple):
 class _Quiet:
     """Nobody watches a simulated run."""
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         pass
 
 

@@ -19,7 +19,7 @@ from itertools import pairwise
 from onethrone.checker.history import Op
 from onethrone.checker.promises.base import Violation
 from onethrone.harness.common import signals
-from onethrone.harness.report.narrative import in_words
+from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.results.explained import TurningPoint
 from onethrone.harness.simulator.branching import RunRecipe, continued
 
@@ -57,7 +57,7 @@ def find(recipe: RunRecipe, ops: Sequence[Op], violation: Violation, executor: E
     a, b = _jump(failing)
     op = steps[times[b]]
     points = tuple((times[n], failing[n]) for n in sorted(failing))
-    return TurningPoint(promise, SEEDS, points, failing[a], failing[b], op.time, op.index, in_words(op))
+    return TurningPoint(promise, SEEDS, points, failing[a], failing[b], op.time, op.index, describe_op(op))
 
 
 def failures(recipe: RunRecipe, at: int, promise: str) -> int:

@@ -35,8 +35,8 @@ from typing import TextIO
 from onethrone.checker.plural import plural
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.terminal import printable
-from onethrone.harness.watch.follow import Follower
-from onethrone.harness.watch.scene import PHASES, FaultSeen, Scene, SceneServer
+from onethrone.harness.watch.status import PHASES, FaultSeen, RunStatus, SceneServer
+from onethrone.harness.watch.watcher import HistoryWatcher
 from onethrone.nemesis.schedule import ScheduleError, load
 
 LOG = logging.getLogger("onethrone.screen")
@@ -81,7 +81,7 @@ class Screen:
     """The view of one run; `start` it and `stop` it."""
 
     def __init__(self, history: Path, schedule: Path, progress: Progress, file: TextIO) -> None:
-        self._follower = Follower(history)
+        self._follower = HistoryWatcher(history)
         self._schedule = schedule
         self._progress = progress
         self._region = Region(file)
@@ -200,7 +200,7 @@ def _cut(line: list[Part], cells_max: int) -> list[Part]:
 # ---- what is drawn -------------------------------------------------------------------------------------------------
 
 
-def frame(follower: Follower, columns: int, rows: int) -> list[list[Part]]:
+def frame(follower: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
     """The lines of the view for a terminal of that size; none is wider, and there are fewer than `rows`."""
     scene, now = follower.scene, follower.now
     head, rest = [_head(scene, now, columns)], _so_far(follower, columns)
@@ -218,7 +218,7 @@ def frame(follower: Follower, columns: int, rows: int) -> list[list[Part]]:
     return [*head, *lines[:room], *rest][: max(1, rows - 1)]
 
 
-def _head(scene: Scene, now: int, columns: int) -> list[Part]:
+def _head(scene: RunStatus, now: int, columns: int) -> list[Part]:
     seconds = int(now / 1e9)
     left_s = scene.left_s(now)
     phase = "it has ended" if scene.ended else PHASES.get(scene.phase, scene.phase) or "waiting for a first leader"
@@ -231,7 +231,7 @@ def _head(scene: Scene, now: int, columns: int) -> list[Part]:
     return [(said, BOLD), (" " * gap + who if gap >= 2 else "", DIM)]
 
 
-def _server(scene: Scene, server: SceneServer, columns: int) -> list[Part]:
+def _server(scene: RunStatus, server: SceneServer, columns: int) -> list[Part]:
     name = max(map(len, scene.servers))
     kind = server.kind
     role, style = server.role, ""
@@ -258,7 +258,7 @@ def _server(scene: Scene, server: SceneServer, columns: int) -> list[Part]:
     return line
 
 
-def _faults(scene: Scene, now: int, columns: int) -> list[Part]:
+def _faults(scene: RunStatus, now: int, columns: int) -> list[Part]:
     def said(fault: FaultSeen) -> str:
         words = f"{fault.id} {fault.kind} {' '.join(fault.hosts)}"
         return f"{words} {max(0, now - fault.since) // 10**9} s" if columns >= 60 else words
@@ -267,7 +267,7 @@ def _faults(scene: Scene, now: int, columns: int) -> list[Part]:
     return [("faults   ", DIM), (" · ".join(map(said, faults)) or "none in force", RED if faults else "")]
 
 
-def _clients(scene: Scene) -> list[Part]:
+def _clients(scene: RunStatus) -> list[Part]:
     parts = []
     for f, counts in scene.clients.items():
         ends = [
@@ -279,7 +279,7 @@ def _clients(scene: Scene) -> list[Part]:
     return [("clients  ", DIM), (" · ".join(parts) or "none yet", "")]
 
 
-def _so_far(follower: Follower, columns: int) -> list[list[Part]]:
+def _so_far(follower: HistoryWatcher, columns: int) -> list[list[Part]]:
     scene, so_far = follower.scene, follower.so_far
     found = so_far.found
     counts = f" · {plural(len(scene.epochs), 'epoch')} · {plural(scene.verified, 'fault')} verified"

@@ -17,7 +17,7 @@ from playwright.sync_api import sync_playwright
 
 from onethrone.harness.replay.messages import Exchange
 from onethrone.harness.report.build import build
-from onethrone.harness.report.exchanged import MESSAGES_MAX, columns
+from onethrone.harness.report.messages import MESSAGES_MAX, columns
 from onethrone.harness.report.page import render
 from tests.browser.conftest import ARGS
 from tests.browser.stories import S, an_hour

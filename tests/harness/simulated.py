@@ -118,5 +118,5 @@ class Ensemble:
 
 
 class _Quiet:
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         pass

@@ -16,7 +16,7 @@ from onethrone.harness.experiments.failover.rounds import rounds_of
 from onethrone.harness.export.perfetto import SERVERS, perfetto
 from onethrone.harness.report.build import build
 from onethrone.harness.report.narrative import story
-from onethrone.harness.watch.scene import Scene
+from onethrone.harness.watch.status import RunStatus
 from tests.checker.random_histories import random_history
 from tests.checker.test_groups import HOSTS
 from tests.harness.test_report_groups import led, together
@@ -57,7 +57,7 @@ def test_a_campaign_takes_no_leader_of_one_group_for_that_of_another(two_groups:
 
 
 def test_the_live_view_follows_one_group(two_groups: Path) -> None:
-    scene = Scene()
+    scene = RunStatus()
     for op in read(two_groups):
         scene.feed(op)
     assert [event.text for event in scene.events if event.kind == "leader"] == ["n1 leads epoch 5"]

@@ -19,12 +19,13 @@ from onethrone.checker.promises.convergence import bound_ns
 from onethrone.checker.verdict import check
 from onethrone.checker.vocabulary import EnsembleSettings, RunOp
 from onethrone.harness.replay.messages import Exchange, Refusal
-from onethrone.harness.report import exchanged, ops
-from onethrone.harness.report.broken import FORMULA_0_1
+from onethrone.harness.report import history_lines as ops
+from onethrone.harness.report import messages
 from onethrone.harness.report.build import ROWS_MAX, build
 from onethrone.harness.report.clients import ClientRows
-from onethrone.harness.report.columns import column
+from onethrone.harness.report.formatting import column
 from onethrone.harness.report.page import render, write_report
+from onethrone.harness.report.violations import FORMULA_0_1
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
@@ -287,7 +288,7 @@ def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_s
     found = Exchange(["n1", "n2"], said=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
     found.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
     found.refusals = [Refusal(n * S, "n2", "n1", "quorum", "Connection refused") for n in (5, 20, 30, 99)]
-    lost = exchanged.undelivered(found, (10 * S, 40 * S))
+    lost = messages.undelivered(found, (10 * S, 40 * S))
     assert (lost["sent"], lost["lost"], lost["refused"], lost["more"]) == (31, 16, 2, 0)
     whats = [(row["what"], row["from"], row["to"], row["count"]) for row in lost["rows"]]
     assert whats == [
@@ -296,8 +297,8 @@ def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_s
         ("PING", "n1", "n2", 12),
     ]
     assert (lost["rows"][1]["first"], lost["rows"][1]["last"]) == (20 * S, 30 * S)
-    monkeypatch.setattr(exchanged, "UNDELIVERED_MAX", 1)
-    lost = exchanged.undelivered(found, (10 * S, 40 * S))
+    monkeypatch.setattr(messages, "UNDELIVERED_MAX", 1)
+    lost = messages.undelivered(found, (10 * S, 40 * S))
     assert ([row["what"] for row in lost["rows"]], lost["more"]) == (["vote"], 2)
 
 
@@ -364,12 +365,12 @@ def test_a_page_takes_so_many_messages_first_those_around_a_violation_then_those
 ) -> None:
     found = Exchange(["n1", "n2"], said=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
     found.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
-    monkeypatch.setattr(exchanged, "MESSAGES_MAX", 15)
-    chosen = exchanged._chosen(found, [(51 * S, 51 * S)])
+    monkeypatch.setattr(messages, "MESSAGES_MAX", 15)
+    chosen = messages._chosen(found, [(51 * S, 51 * S)])
     assert set(range(48, 55)) <= set(chosen)  # within 3 s
     assert {0, 10, 20, 30, 40} <= set(chosen)
     assert len(chosen) == 15
-    columns = exchanged.columns(found, ["n0", "n1", "n2"], chosen)
+    columns = messages.columns(found, ["n0", "n1", "n2"], chosen)
     assert expand(columns["f"]) == [1] * 15
     assert expand(columns["o"]) == [2] * 15
     assert set(expand(columns["w"])) == {-1, 1000}

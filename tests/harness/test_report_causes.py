@@ -7,13 +7,12 @@ from typing import Any
 
 from onethrone.checker.history import Op
 from onethrone.checker.names import LIVENESS, SAFETY
-from onethrone.harness.report.broken import MEANS
 from onethrone.harness.report.build import build
 from onethrone.harness.report.causes import Causes
-from onethrone.harness.report.columns import Strings
 from onethrone.harness.report.faults import FaultRow
+from onethrone.harness.report.formatting import Strings, timestamp
 from onethrone.harness.report.lanes import Lane
-from onethrone.harness.report.times import clock
+from onethrone.harness.report.violations import MEANS
 from onethrone.harness.simulator.run import simulate
 from tests.checker.story import Story, cut
 
@@ -60,5 +59,7 @@ def test_a_lost_value_is_shown_where_it_was_acknowledged(tmp_path: Path) -> None
     run = simulate(1, bug="sync-commits-lost", keep=tmp_path)
     violation = build(tmp_path, run.verdict.to_dict())["broken"][0]["violations"][0]
     create = run.ops[violation["ops"][0]["index"]]
-    assert f"{create.value}, was acknowledged at {clock(create.time)}" in violation["cause"]
-    assert f"irst at {clock(violation['time'])}: " in (tmp_path / "report.html").read_text(), "as its card writes it"
+    assert f"{create.value}, was acknowledged at {timestamp(create.time)}" in violation["cause"]
+    assert f"irst at {timestamp(violation['time'])}: " in (tmp_path / "report.html").read_text(), (
+        "as its card writes it"
+    )

@@ -13,10 +13,9 @@ from hypothesis import strategies as st
 
 from onethrone.checker.history import Op
 from onethrone.harness.report.build import _summary, build
-from onethrone.harness.report.columns import Strings, stat, visible
-from onethrone.harness.report.narrative import in_words
+from onethrone.harness.report.formatting import Strings, duration, stat, timestamp, visible
+from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.page import render
-from onethrone.harness.report.times import clock, lasting
 from tests.browser.stories import MS, S
 from tests.checker.story import Story, cut
 
@@ -25,7 +24,7 @@ from tests.checker.story import Story, cut
 def test_what_a_server_did_not_report_is_left_out(role: str) -> None:
     op = Op(0, 0, "n1", "info", "state", {"role": role})
     assert _summary(op, op.value) == role
-    assert in_words(op) == f"n1 is {role}"
+    assert describe_op(op) == f"n1 is {role}"
 
 
 def test_rates_and_times_are_written_with_their_units() -> None:
@@ -58,13 +57,13 @@ def test_control_characters_are_written_out(text: str, shown: str) -> None:
 
 
 def test_times_are_written_for_people() -> None:
-    assert [clock(ns) for ns in (9_350 * MS, 729_350 * MS, 3_729_350 * MS, None)] == [
+    assert [timestamp(ns) for ns in (9_350 * MS, 729_350 * MS, 3_729_350 * MS, None)] == [
         "9.350 s",
         "12:09.350",
         "1:02:09.350",
         "–",
     ]
-    assert [lasting(ns) for ns in (412 * MS, 3_210 * MS, 62_837 * MS, 125 * S, 3_725 * S)] == [
+    assert [duration(ns) for ns in (412 * MS, 3_210 * MS, 62_837 * MS, 125 * S, 3_725 * S)] == [
         "412 ms",
         "3.21 s",
         "1 min 3 s",

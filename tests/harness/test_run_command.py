@@ -84,7 +84,7 @@ def test_a_folder_is_called_kept_only_once_it_is(tmp_path: Path, monkeypatch: py
 
     monkeypatch.setattr(runs, "cluster", none)
     said: list[str] = []
-    monkeypatch.setattr(Progress, "say", lambda _, text: said.append(text))
+    monkeypatch.setattr(Progress, "log", lambda _, text: said.append(text))
     plan = Plan(name="x", hosts=HostsPlan(lab=3))
     with pytest.raises(UsageError, match="cannot be used"):
         runs.carry_out(plan, tmp_path / "results", Progress(quiet=True))

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.watch.follow import Follower
 from onethrone.harness.watch.screen import frame
+from onethrone.harness.watch.watcher import HistoryWatcher
 from tests.terminal import Terminal
 
 RUN = {
@@ -45,7 +45,7 @@ with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", f
     for order in orders:
         what, _, rest = order.rstrip("\\n").partition(" ")
         if what == "say":
-            progress.say(rest)
+            progress.log(rest)
         elif what == "break":
             screen.frame = lambda *_: 1 / 0
         elif what == "hold":
@@ -54,7 +54,7 @@ with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", f
                 next(orders)
         elif what == "end":
             break
-progress.say("the run has ended")
+progress.log("the run has ended")
 """
 
 
@@ -276,7 +276,7 @@ def test_a_frame_fits_any_terminal(tmp_path: Path, columns: int, rows: int) -> N
     history.write_text(
         json.dumps({"index": 0, "time": 0, "process": "controller", "type": "info", "f": "run", "value": run}) + "\n"
     )
-    follower = Follower(history)
+    follower = HistoryWatcher(history)
     follower.read()
     assert len(frame(follower, columns, rows)) <= max(1, rows - 1)
 
@@ -285,7 +285,7 @@ def test_where_servers_are_of_several_systems_the_view_says_which(tmp_path: Path
     ensemble = {"n1": {"sid": 1, "system": "ZooKeeper 3.8.0"}, "n2": {"sid": 2, "system": "Onethrone"}}
     op = {"index": 0, "time": 0, "process": "controller", "type": "info", "f": "run"}
     (tmp_path / "history.jsonl").write_text(json.dumps(op | {"value": RUN | {"ensemble": ensemble}}) + "\n")
-    follower = Follower(tmp_path / "history.jsonl")
+    follower = HistoryWatcher(tmp_path / "history.jsonl")
     follower.read()
 
     def lines(columns: int) -> list[str]:

@@ -129,7 +129,7 @@ class Measurement:
         file = self.folder / "schedules" / f"{plan.name}-{number}.json"
         schedule.save(file)
         nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
-        self._progress.say(f"{target.system}: {plural(sum(missing.values()), 'round')} to go")
+        self._progress.log(f"{target.system}: {plural(sum(missing.values()), 'round')} to go")
         outcome = carry_out(plan.replace(nemesis=nemesis), self.folder / "runs", self._progress)
         self._write()
         if outcome.repair:
@@ -137,7 +137,7 @@ class Measurement:
         if outcome.interrupted:
             raise KeyboardInterrupt(outcome.failure)
         if outcome.failure:
-            self._progress.say(f"the harness failed in this run: {outcome.failure}")
+            self._progress.log(f"the harness failed in this run: {outcome.failure}")
 
     def _folders(self, target: Target) -> Iterator[Path]:
         for path in sorted((self.folder / "runs" / target.plan.name).glob("*")):
@@ -150,7 +150,7 @@ class Measurement:
                 try:
                     self._read[path] = read_rounds(path)
                 except HistoryError as error:  # it was killed before its history began
-                    self._progress.say(f"a run without rounds: {error}")
+                    self._progress.log(f"a run without rounds: {error}")
                     self._read[path] = RunRounds({})
         return [self._read[path] for path in self._folders(target)]
 

@@ -1,6 +1,6 @@
 """A run as its history shows it so far: who leads, who is down, which faults are in force, what happened last.
 
-The model.  `Scene` is fed the ops of a history in the file's order, as they are learned, and remembers what the last op
+The model.  `RunStatus` is fed the ops of a history in the file's order, as they are learned, and remembers what the last op
 of each server, fault and client said.  It is for people who look on: it concludes nothing.  The rules:
 
 1.  The first op names the servers.  A value that is not what its `f` promises changes nothing; a watcher does not fail.
@@ -108,7 +108,7 @@ class FaultSeen:
     """Nobody knows whether it is in force (or whether it is over)."""
 
 
-class Scene:
+class RunStatus:
     """Feed it ops; read its fields.  Not safe to feed and read from two threads at once."""
 
     def __init__(self) -> None:

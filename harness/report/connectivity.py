@@ -26,7 +26,7 @@ from onethrone.checker.availability import Availability
 from onethrone.checker.conversion import typed
 from onethrone.checker.history import HistoryError, ordered, read
 from onethrone.checker.vocabulary import RunOp, ValueProblem
-from onethrone.harness.report.columns import column
+from onethrone.harness.report.formatting import column
 from onethrone.harness.results.groups import of_group
 
 CHANGES_MAX = 60_000
@@ -34,7 +34,7 @@ CHANGES_MAX = 60_000
 US = 1_000
 
 
-def hearing(
+def connectivity(
     history: Path, hosts: list[str], group: str | None = None, members: Sequence[str] = ()
 ) -> tuple[dict[str, Any], list[tuple[int, int]]]:
     """The columns, and the times without a leader in the account of time, in nanoseconds of the run.

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.harness.report.columns import visible
+from onethrone.harness.report.formatting import visible
 from onethrone.harness.results import explained
 from onethrone.harness.results.explained import PASSING, FirstDifference, TurningPoint
 

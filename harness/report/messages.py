@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from onethrone.harness import UsageError
 from onethrone.harness.replay.messages import Exchange, exchange
 from onethrone.harness.replay.server import JOURNAL
-from onethrone.harness.report.columns import Strings, column, visible
+from onethrone.harness.report.formatting import Strings, column, visible
 
 MESSAGES_MAX = 30_000
 AROUND_NS = 3_000_000_000

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from onethrone.checker.history import Op, encode
-from onethrone.harness.report.columns import column, mapping, visible
+from onethrone.harness.report.formatting import column, mapping, visible
 
 LINE_MAX = 6_000
 """Characters of a line; the rest of it is in the history."""

@@ -9,8 +9,8 @@ from onethrone.checker.names import rank
 from onethrone.checker.plural import plural
 from onethrone.checker.summary import LABELS, label
 from onethrone.checker.vocabulary import BOUND_MAX_S
-from onethrone.harness.report.columns import mapping, stat, texts, visible, whole
 from onethrone.harness.report.faults import FaultRow
+from onethrone.harness.report.formatting import mapping, stat, texts, visible, whole
 from onethrone.harness.report.lanes import Reign
 
 VIOLATIONS_MAX = 100

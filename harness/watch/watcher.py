@@ -26,12 +26,12 @@ from onethrone.checker.promises.base import Violation
 from onethrone.checker.routing import Routing
 from onethrone.checker.vacuity import SILENCE
 from onethrone.checker.vocabulary import ValueProblem
-from onethrone.harness.watch.scene import Scene
+from onethrone.harness.watch.status import RunStatus
 
 ORDER_NS = 2 * 1_000_000_000
 
 
-class SoFar:
+class LiveChecker:
     """The violations that are found while a run goes on."""
 
     def __init__(self) -> None:
@@ -102,7 +102,7 @@ class _None:
 _NONE = _None()
 
 
-class Follower:
+class HistoryWatcher:
     """Follows one history.  `read` when something may have been added; the fields say what is known then."""
 
     def __init__(self, history: Path, opener: Callable[[], BinaryIO] | None = None) -> None:
@@ -112,8 +112,8 @@ class Follower:
         self._start_over()
 
     def _start_over(self) -> None:
-        self.scene = Scene()
-        self.so_far = SoFar()
+        self.scene = RunStatus()
+        self.so_far = LiveChecker()
         self.unreadable = 0
         self.behind = 0
         """Bytes that are there and were not read yet."""
