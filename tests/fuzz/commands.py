@@ -1,4 +1,4 @@
-# ruff: noqa: E501, PLR0911
+# ruff: noqa: PLR0911
 """Mutated input for every command, in one process.
 
     python -m tests.fuzz.commands --seed 1 --count 10000 [--only check,node] [--first 0]

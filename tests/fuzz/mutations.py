@@ -1,4 +1,4 @@
-# ruff: noqa: E501, PLR0911, RUF005
+# ruff: noqa: PLR0911, RUF005
 """Mutations of text: by bytes, by tokens, by fields, by types, by size and by nesting.
 
 `mutated(rng, data, grammar)` returns a variant of `data`.  The grammar says which fields a mutation by fields sees:

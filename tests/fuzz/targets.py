@@ -1,4 +1,4 @@
-# ruff: noqa: E501, PLR0911, UP031
+# ruff: noqa: PLR0911, UP031
 """What is fuzzed: for each command, a valid input, and what is mutated in it."""
 
 from __future__ import annotations
