@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Dict, FrozenSet, Optional, Tuple
 
-from onethrone.node.protocol.messages import Address
+from onethrone.node.wire.messages import Address
 
 PARTICIPANT = "participant"
 OBSERVER = "observer"

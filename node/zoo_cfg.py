@@ -34,7 +34,7 @@ from typing import Dict, FrozenSet, List, Optional, Tuple
 from onethrone.node import properties
 from onethrone.node.config import MAX_CLIENTS, OBSERVER, PARTICIPANT, Config, Member
 from onethrone.node.properties import INT, LONG, ConfigError, Property, number, printable, quoted, split, trim
-from onethrone.node.protocol.messages import Address
+from onethrone.node.wire.messages import Address
 
 _MAX_INT = 2**31 - 1
 _MAX_SID = 2**63 - 2  # Long.MAX_VALUE is the id of "any observer" (QuorumCnxManager.OBSERVER_ID)

@@ -57,8 +57,8 @@ from onethrone.harness.explore.numbering import MS, PAST
 from onethrone.harness.simulator.run import address_of
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.node.config import Config, Member
-from onethrone.node.protocol.messages import ELECTION, QUORUM
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import ELECTION, QUORUM
 
 SETTINGS = SimulatorSettings(swarm=False)
 

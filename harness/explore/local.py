@@ -38,9 +38,9 @@ from onethrone.node.protocol.events import (
     Send,
     TimerDue,
 )
-from onethrone.node.protocol.messages import LOOKING, Notification
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
+from onethrone.node.wire.messages import LOOKING, Notification
 
 START, TIMER, CONNECTED, ACCEPTED, MESSAGE, LOST, WRITE, LATER, DIES, CUT, HEAL = range(11)
 """Kinds of events: (START,), (TIMER, name), (CONNECTED, label), (ACCEPTED, peer, port, message), (MESSAGE, label,

@@ -22,9 +22,9 @@ from typing import Any, Final
 import msgspec
 
 from onethrone.node.config import Config
-from onethrone.node.protocol.messages import Notification, QuorumPacket, Value
 from onethrone.node.protocol.quorums import Hierarchical, Majority
 from onethrone.node.protocol.votes import Ballot, Vote
+from onethrone.node.wire.messages import Notification, QuorumPacket, Value
 
 MS: Final = 1_000_000
 NOW: Final = 1 << 52

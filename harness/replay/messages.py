@@ -43,7 +43,9 @@ from onethrone.harness.replay.server import JOURNAL, Moment, Records, Times, rep
 from onethrone.node.agent.journal import JournalStep, Start
 from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import Accepted, Connected, Dial, Lost, Received, Send
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.frames import WireError
+from onethrone.node.wire.messages import (
     FOLLOWERINFO,
     OBSERVERINFO,
     PACKET_NAMES,
@@ -51,9 +53,7 @@ from onethrone.node.protocol.messages import (
     Notification,
     QuorumPacket,
 )
-from onethrone.node.protocol.messages import Message as Said
-from onethrone.node.wire import packets
-from onethrone.node.wire.frames import WireError
+from onethrone.node.wire.messages import Message as Said
 
 VOTE, INTRODUCTION, SNAPSHOT = "vote", "introduction", "snapshot"
 """What a message is, where it is no packet: `Message.kind`.  A packet's kind is its name, such as "LEADERINFO"."""
@@ -92,7 +92,7 @@ class Message(NamedTuple):
     label: str
     """The same in two or three words."""
     port: str
-    """`node.protocol.messages.ELECTION` or QUORUM: whose connection it travelled on."""
+    """`node.wire.messages.ELECTION` or QUORUM: whose connection it travelled on."""
     sent_line: int
     """The line of the sender's journal that made it send this.  One line may send several, in the order given here."""
     received_line: int | None

@@ -222,7 +222,7 @@ class Moment:
     entry: Entry
     effects: list[Effect]
     server: Server
-    names: describe.Names
+    names: describe.PeerNames
     ends_a_life: bool
 
 
@@ -247,8 +247,8 @@ def moments(
             yield entry._replace(bug=bug) if bug is not None and isinstance(entry, Start) else entry
 
     begun: list[Server] = []
-    repeated = journal.repeat(told(), begun.append)
-    names: describe.Names | None = None
+    repeated = journal.replay(told(), begun.append)
+    names: describe.PeerNames | None = None
     while True:
         try:
             entry, effects = next(repeated)
@@ -257,8 +257,8 @@ def moments(
         except JournalError as error:
             raise error if error.where else JournalError(str(error), f"{path}:{entries.line}") from None
         if isinstance(entry, Start) or names is None:
-            names = describe.Names(begun[-1])
-        names.learn()
+            names = describe.PeerNames(begun[-1])
+        names.refresh()
         yield Moment(entries.line, entry, effects, begun[-1], names, entries.ends_a_life)
 
 

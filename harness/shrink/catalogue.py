@@ -103,9 +103,9 @@ def page(folder: Path, of_trials: Path) -> str:
         "|---|---|---|---|---|---|---|---|---|---|",
     ]
     for name in bugs.names():
-        bug = bugs.about(name)
+        bug = bugs.info(name)
         random, guided = (tried.get((name, arm), []) for arm in (trials.RANDOM, trials.GUIDED))
-        cells = [f"`{name}`{' (rare)' if bug.rare else ''}", bug.what, "; ".join(bug.origin), f"`{bug.promise}`"]
+        cells = [f"`{name}`{' (rare)' if bug.rare else ''}", bug.description, "; ".join(bug.origin), f"`{bug.promise}`"]
         cells += [trials.density_in_words(random), trials.median_in_words(random), trials.median_in_words(guided)]
         cells += [max((one.date for one in random + guided if one.found), default="-"), _figures(folder, name)]
         lines.append(f"| {' | '.join(cells)} |")

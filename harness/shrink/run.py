@@ -219,7 +219,7 @@ def _breaks(case: Case, was: Given, promise: str, failing: Failing) -> bool:
     """Whether the case breaks what it should; the first promise that is wanted and broken is that of `failing`."""
     ended = failing.outcome(case, case.seeds[0])
     broken = ended.broken
-    known = bugs.about(was.bug).promise if was.bug else ""
+    known = bugs.info(was.bug).promise if was.bug else ""
     wanted = current([promise]) if promise else [*({known} & {*(was.broken or broken)}), *(was.broken or broken)]
     failing.promise = next((name for name in wanted if name in broken), promise)
     failing.code = next((code for code in ended.codes if CODES[code].promise == failing.promise), "")

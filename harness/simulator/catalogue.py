@@ -81,7 +81,7 @@ class Found(NamedTuple):
 def planted(spec: SweepSpec, bug: str, guided: bool | None = None) -> SweepSpec:
     """`spec` with this bug.  Unless `guided` says, a rare bug gets a guided search, which makes its own schedules."""
     if guided is None:
-        guided = bugs.about(bug).rare and spec.schedule is None
+        guided = bugs.info(bug).rare and spec.schedule is None
     return spec._replace(bug=bug, guided=guided)
 
 
@@ -92,7 +92,7 @@ def find(
 
     `sizes` are the numbers of servers that seeds have in turn, in place of those of `spec`.
     """
-    bug = bugs.about(spec.bug)
+    bug = bugs.info(spec.bug)
     if budget_s is None:
         budget_s = RARE_BUDGET_S if bug.rare and spec.guided else BUDGET_S
     began = time.process_time()

@@ -71,9 +71,9 @@ MODULES = (
 )
 
 ONE_BASE = {
-    "onethrone.node.protocol.leadership": (
+    "onethrone.node.protocol.leader": (
         "from onethrone.node.protocol.transactions import Transactions\n",
-        "from onethrone.node.protocol.following import Learner as Transactions\n",
+        "from onethrone.node.protocol.learner import Learner as Transactions\n",
     ),
     "onethrone.node.protocol.server": ("class Server(Leader, Learner):\n", "class Server(Leader):\n"),
 }

@@ -17,8 +17,8 @@ from onethrone.node.agent.journal import Journal
 from onethrone.node.agent.storage import Disk, StorageEffect
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import Durable, Effect, Event
-from onethrone.node.protocol.messages import Message
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Message
 
 
 class LinkEnd:

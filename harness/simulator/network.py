@@ -28,7 +28,7 @@ from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.ground import FIN, RESET, Ground, LinkEnd, Path, Pipe, SimulatedLink, SimulatedProcess
 from onethrone.harness.simulator.knobs import Knobs
 from onethrone.node.protocol.events import Accepted, Connected, Dial, Lost, Received
-from onethrone.node.protocol.messages import ELECTION, Message, QuorumPacket, SnapshotStream
+from onethrone.node.wire.messages import ELECTION, Message, QuorumPacket, SnapshotStream
 
 RTO_FIRST, RTO_LONGEST = 200 * MS, 120 * SECOND
 WINDOW = 10

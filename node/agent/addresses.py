@@ -29,7 +29,7 @@ import socket
 import threading
 from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Set
 
-from onethrone.node.protocol.messages import Address
+from onethrone.node.wire.messages import Address
 
 STAGGER_S = 0.25
 MAX_ADDRESSES = 16

@@ -42,11 +42,11 @@ from onethrone import node
 from onethrone.node.agent.addresses import BindError
 from onethrone.node.agent.client_port import ClientPort
 from onethrone.node.agent.clock import host_monotonic_ns
-from onethrone.node.agent.complaints import Complaints
 from onethrone.node.agent.journal import Journal
 from onethrone.node.agent.links import Links
+from onethrone.node.agent.rate_limited_log import RateLimitedLog
+from onethrone.node.agent.round_robin import RoundRobin
 from onethrone.node.agent.storage import Storage
-from onethrone.node.agent.turns import Turns
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import (
     AppendTxns,
@@ -62,9 +62,9 @@ from onethrone.node.protocol.events import (
     SetTimer,
     TimerDue,
 )
-from onethrone.node.protocol.messages import Txn
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.messages import Txn
 
 EXIT_OK, EXIT_FAILED, EXIT_DISK, EXIT_PORT, EXIT_USAGE = 0, 1, 10, 14, 254
 STDERR = 2
@@ -117,7 +117,7 @@ class Agent:
             self.server = server_class(config, self.durable)
         except WireError as error:
             raise self.storage.damaged(error) from None
-        self.complaints = Complaints(log)
+        self.complaints = RateLimitedLog(log)
         self.links = Links(config, self.tell, self.log, self._turns(), self._wake_clients, lambda: self.server.serving)
         self.client_port = ClientPort(
             self.server, self.tell, self.log, self._turns(), lambda: not self.links.slow, self.settle_for_reads
@@ -265,8 +265,8 @@ class Agent:
 
     # ---- group commit (rule 1) -------------------------------------------------------------------------------------
 
-    def _turns(self) -> Turns:
-        return Turns(self._begin_turn, self._end_turn)
+    def _turns(self) -> RoundRobin:
+        return RoundRobin(self._begin_turn, self._end_turn)
 
     def _wake_clients(self) -> None:
         self.client_port.wake()

@@ -32,14 +32,14 @@ from typing import Callable, Deque, Dict, List, NamedTuple, Optional, Tuple, cas
 
 from onethrone.node.agent import four_letter_words
 from onethrone.node.agent.addresses import listen
-from onethrone.node.agent.traffic import Traffic
-from onethrone.node.agent.turns import Turns
+from onethrone.node.agent.four_letter_words import Traffic
+from onethrone.node.agent.round_robin import RoundRobin
 from onethrone.node.config import MAX_CLIENTS, Config
 from onethrone.node.protocol.events import ClientRequest, Event, Reply, StepDown
-from onethrone.node.protocol.messages import LEADING
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import jute, packets
 from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.messages import LEADING
 
 MAX_QUEUED = 64
 MAX_UNSENT = 1024 * 1024
@@ -63,7 +63,7 @@ class ClientPort:
         server: Server,
         tell: Callable[[Event], None],
         log: Callable[[str, str], None],
-        turns: Turns,
+        turns: RoundRobin,
         may_write: Callable[[], bool],
         settle: Callable[[], bool],
     ) -> None:

@@ -17,10 +17,9 @@ import json
 import time
 from typing import Callable, Dict, List, NamedTuple, Optional, Tuple
 
-from onethrone.node.agent.traffic import Traffic
-from onethrone.node.protocol.messages import FOLLOWING, LEADING, STATE_NAMES
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.frames import format_address
+from onethrone.node.wire.messages import FOLLOWING, LEADING, STATE_NAMES
 
 VERSION = "3.8.0-onethrone, built on 2022-02-25 08:49 UTC"
 """The ZooKeeper release whose behaviour this is, with its date, in the form that parsers of these words expect."""
@@ -28,7 +27,7 @@ CEDED = "stepping down\n"
 NOT_SERVING = "This ZooKeeper instance is not currently serving requests\n"
 
 
-class Shown(NamedTuple):
+class Status(NamedTuple):
     """What the words print: the server, the counts of its client port, and a line for each client."""
 
     server: Server
@@ -38,7 +37,7 @@ class Shown(NamedTuple):
 
 def answer(word: str, server: Server, traffic: Traffic, clients: List[str]) -> Optional[str]:
     """The text that answers `word`; None if it is no four-letter word."""
-    words: Dict[str, Callable[[Shown], str]] = {
+    words: Dict[str, Callable[[Status], str]] = {
         "ruok": lambda shown: "imok",
         "isro": lambda shown: "rw" if shown.server.serving else "null",
         "conf": conf,
@@ -55,23 +54,23 @@ def answer(word: str, server: Server, traffic: Traffic, clients: List[str]) -> O
         return "%s is not executed because it is not in the whitelist.\n" % word
     if not server.serving and word in ("srvr", "stat", "mntr"):
         return NOT_SERVING
-    return words[word](Shown(server, traffic, clients))
+    return words[word](Status(server, traffic, clients))
 
 
 def mode(server: Server) -> str:
     return {LEADING: "leader", FOLLOWING: "follower"}.get(server.role, "observer")
 
 
-def srvr(shown: Shown) -> str:
+def srvr(shown: Status) -> str:
     return "Zookeeper version: %s\n%s" % (VERSION, _statistics(shown))
 
 
-def stat(shown: Shown) -> str:
+def stat(shown: Status) -> str:
     lines = [" %s" % client for client in shown.clients]
     return "Zookeeper version: %s\nClients:\n%s\n\n%s" % (VERSION, "\n".join(lines), _statistics(shown))
 
 
-def _statistics(shown: Shown) -> str:
+def _statistics(shown: Status) -> str:
     took = shown.traffic.latencies
     lines = [
         "Latency min/avg/max: %d/%.1f/%d" % (took.min_ms, took.average_ms, took.max_ms),
@@ -88,7 +87,7 @@ def _statistics(shown: Shown) -> str:
     return "\n".join(lines) + "\n"
 
 
-def mntr(shown: Shown) -> str:
+def mntr(shown: Status) -> str:
     server, nodes, took = shown.server, shown.server.database.nodes, shown.traffic.latencies
     values: List[Tuple[str, object]] = [
         ("version", VERSION),
@@ -119,7 +118,7 @@ def mntr(shown: Shown) -> str:
     return "".join("zk_%s\t%s\n" % pair for pair in values)
 
 
-def conf(shown: Shown) -> str:
+def conf(shown: Status) -> str:
     config = shown.server.config
     me = config.member(config.sid)
     assert me is not None
@@ -151,5 +150,37 @@ def conf(shown: Shown) -> str:
     return "\n".join(lines)
 
 
-def clck(shown: Shown) -> str:
+def clck(shown: Status) -> str:
     return json.dumps({"monotonic_ns": time.monotonic_ns(), "wall_ns": time.time_ns()}) + "\n"
+
+
+# What a client port counts of its clients' requests, for the four-letter words to print.
+#
+# Example: `traffic.latencies.add(0.7)` after a request that took 0.7 ms; `mntr` then prints the new average.
+
+
+class Latencies:
+    """Latencies of requests, in milliseconds."""
+
+    def __init__(self) -> None:
+        self.count, self.sum_ms, self.min_ms, self.max_ms = 0, 0.0, 0.0, 0.0
+
+    def add(self, took_ms: float) -> None:
+        self.min_ms = took_ms if self.count == 0 else min(self.min_ms, took_ms)
+        self.max_ms = max(self.max_ms, took_ms)
+        self.sum_ms += took_ms
+        self.count += 1
+
+    @property
+    def average_ms(self) -> float:
+        return self.sum_ms / self.count if self.count else 0.0
+
+
+class Traffic:
+    """Messages received and sent, and their latencies.  `led_since` is in seconds of the event loop's clock."""
+
+    def __init__(self) -> None:
+        self.received = 0
+        self.sent = 0
+        self.led_since: Optional[float] = None
+        self.latencies = Latencies()

@@ -37,9 +37,10 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, NamedTuple, Op
 from onethrone.node.agent.clock import host_monotonic_ns
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
 from onethrone.node.config import Config, Member
-from onethrone.node.protocol import events, messages
+from onethrone.node.protocol import events
 from onethrone.node.protocol.events import Durable, Effect, Event, Send, StoreSnapshot
-from onethrone.node.protocol.messages import SnapshotStream
+from onethrone.node.wire import messages
+from onethrone.node.wire.messages import SnapshotStream
 
 _PIECE = 1 << 16
 _CRC_END = len('{"crc":"01234567",')
@@ -230,7 +231,7 @@ def _entry(body: Dict[str, Any]) -> Entry:
 # ---- repeating ---------------------------------------------------------------------------------------------------
 
 
-def repeat(
+def replay(
     entries: Iterable[Entry], begun: Callable[[Any], None] = lambda server: None
 ) -> Iterator[Tuple[Entry, List[Effect]]]:
     """Feeds the entries to a fresh core, and gives each with what the core answers now.

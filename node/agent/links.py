@@ -41,10 +41,12 @@ from collections import deque
 from typing import Callable, Deque, Dict, List, Optional, Tuple, Union, cast
 
 from onethrone.node.agent import addresses
-from onethrone.node.agent.turns import Turns
+from onethrone.node.agent.round_robin import RoundRobin
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import Accepted, Connected, Dial, Event, HangUp, Lost, Received, Send
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.frames import ElectionDecoder, QuorumDecoder, WireError, encode
+from onethrone.node.wire.messages import (
     ACKEPOCH,
     ELECTION,
     FOLLOWERINFO,
@@ -56,8 +58,6 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from onethrone.node.wire import packets
-from onethrone.node.wire.frames import ElectionDecoder, QuorumDecoder, WireError, encode
 
 MAX_ACCEPTED = 256
 SLOW_FROM = 4 * 1024 * 1024
@@ -77,14 +77,14 @@ class Links:
         config: Config,
         tell: Callable[[Event], None],
         log: Callable[[str, str], None],
-        turns: Optional[Turns] = None,
+        turns: Optional[RoundRobin] = None,
         relieved: Callable[[], None] = lambda: None,
         serving: Callable[[], bool] = lambda: True,
     ) -> None:
         """`relieved` is called when requests may be begun again (rule 5); `serving` is asked for rule 8."""
         self.tell = tell
         self.log = log
-        self.turns = turns or Turns()
+        self.turns = turns or RoundRobin()
         self.slow: Dict[Link, None] = {}
         """Peers that requests wait for (rule 5)."""
         self.watched: Dict[Link, float] = {}

@@ -53,8 +53,8 @@ from typing import Callable, Dict, List, NamedTuple, Optional, Tuple, Union
 
 from onethrone.node.properties import INT, number, quoted
 from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
-from onethrone.node.protocol.messages import Txn
 from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.messages import Txn
 from onethrone.node.wire.packets import decode_txn, encode_txn
 
 ACCEPTED, CURRENT, LOG = "acceptedEpoch", "currentEpoch", "txnlog"

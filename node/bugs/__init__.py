@@ -17,12 +17,12 @@ from typing import List, NamedTuple, Tuple, Type
 from onethrone.node.protocol.server import Server
 
 
-class Planted(NamedTuple):
-    """A bug of the catalogue.  `what` is one sentence."""
+class PlantedBug(NamedTuple):
+    """A bug of the catalogue.  `description` is one sentence."""
 
     name: str
     server: Type[Server]
-    what: str
+    description: str
     origin: Tuple[str, ...]
     promise: str
     rare: bool
@@ -32,15 +32,15 @@ def names() -> List[str]:
     return sorted(module.name.replace("_", "-") for module in pkgutil.iter_modules(__path__))
 
 
-def about(name: str) -> Planted:
+def info(name: str) -> PlantedBug:
     """The bug `name`.  Raises KeyError for a name that is not in the catalogue."""
     if name not in names():
         raise KeyError("no bug is called %r; there are %s" % (name, ", ".join(names())))
     module = importlib.import_module("onethrone.node.bugs." + name.replace("-", "_"))
     what = (module.__doc__ or "").strip().split("\n\n", 1)[0].replace("\n", " ")
-    return Planted(name, module.Bug, what, module.ORIGIN, module.PROMISE, getattr(module, "RARE", False))
+    return PlantedBug(name, module.Bug, what, module.ORIGIN, module.PROMISE, getattr(module, "RARE", False))
 
 
 def load(name: str) -> Type[Server]:
     """The server with the bug `name`.  Raises KeyError for a name that is not in the catalogue."""
-    return about(name).server
+    return info(name).server

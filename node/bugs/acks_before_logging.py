@@ -6,9 +6,9 @@ from typing import Tuple
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import AppendTxns, Durable
-from onethrone.node.protocol.following import Learning
-from onethrone.node.protocol.messages import Txn
+from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Txn
 
 ORIGIN = ("ZOOKEEPER-4785", "NodeDB-Lab/nodedb#161")
 PROMISE = "durability"
@@ -30,6 +30,6 @@ class Bug(Server):
             self.out.append(AppendTxns(self.queued))
             self.queued = ()
 
-    def adopt_history(self, learning: Learning) -> None:
+    def adopt_history(self, learning: LearnerState) -> None:
         self.flush()
         super().adopt_history(learning)

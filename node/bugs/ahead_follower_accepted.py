@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-335", "Junqueira, Reed, Serafini: Zab (DSN 2011), section IV")
@@ -10,5 +10,5 @@ PROMISE = "leader-history"
 
 
 class Bug(Server):
-    def is_ahead(self, leading: Leading, epoch: int, zxid: int) -> bool:
+    def is_ahead(self, leading: LeaderState, epoch: int, zxid: int) -> bool:
         return False

@@ -18,5 +18,5 @@ class Bug(Server):
     def next_interval(self, interval: int) -> int:
         return 2 * interval
 
-    def look_after_connections(self) -> None:
+    def check_connections(self) -> None:
         return

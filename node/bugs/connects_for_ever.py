@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.node.protocol.following import Learning
+from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-3398",)
@@ -10,6 +10,6 @@ PROMISE = "convergence"
 
 
 class Bug(Server):
-    def dial_leader(self, learning: Learning) -> None:
+    def dial_leader(self, learning: LearnerState) -> None:
         learning.give_up_at = self.now + 100 * self.init_limit
         super().dial_leader(learning)

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Tuple
 
-from onethrone.node.protocol.leadership import Leading
-from onethrone.node.protocol.messages import DIFF, TRUNC
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import DIFF, TRUNC
 
 ORIGIN = ("ZOOKEEPER-1154", "ZOOKEEPER-1156")
 PROMISE = "durability"
 
 
 class Bug(Server):
-    def choose_sync(self, leading: Leading, theirs: int) -> Tuple[int, int]:
+    def choose_sync(self, leading: LeaderState, theirs: int) -> Tuple[int, int]:
         kind, zxid = super().choose_sync(leading, theirs)
         return (DIFF, theirs) if kind == TRUNC else (kind, zxid)

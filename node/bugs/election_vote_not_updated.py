@@ -5,8 +5,8 @@ A server that comes later never sees a quorum of equal votes, unless the followe
 
 from __future__ import annotations
 
-from onethrone.node.protocol.messages import LEADING
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import LEADING
 
 ORIGIN = ("ZOOKEEPER-1732", "ZOOKEEPER-1805", "ZOOKEEPER-1817")
 PROMISE = "convergence"

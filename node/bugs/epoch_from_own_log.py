@@ -6,7 +6,7 @@ ZooKeeper before 3.4.  A leader that wrote nothing in its epoch leaves no trace 
 from __future__ import annotations
 
 from onethrone.node.protocol.core import epoch_of
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-335", "ZOOKEEPER-1081", "ZOOKEEPER-1082")
@@ -14,8 +14,8 @@ PROMISE = "unique-leader"
 
 
 class Bug(Server):
-    def hear_accepted_epoch(self, leading: Leading, sid: int, accepted: int) -> None:
-        super().hear_accepted_epoch(leading, sid, epoch_of(self.database.last_zxid))
+    def on_accepted_epoch(self, leading: LeaderState, sid: int, accepted: int) -> None:
+        super().on_accepted_epoch(leading, sid, epoch_of(self.database.last_zxid))
 
     def may_promise(self, epoch: int) -> bool:
         return True

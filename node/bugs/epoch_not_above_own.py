@@ -6,7 +6,7 @@ epoch has two.  (ZooKeeper's mistake was with the followers' epochs; of them, wh
 
 from __future__ import annotations
 
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1343",)
@@ -14,5 +14,5 @@ PROMISE = "unique-leader"
 
 
 class Bug(Server):
-    def hear_accepted_epoch(self, leading: Leading, sid: int, accepted: int) -> None:
-        super().hear_accepted_epoch(leading, sid, accepted - 1 if sid == self.sid else accepted)
+    def on_accepted_epoch(self, leading: LeaderState, sid: int, accepted: int) -> None:
+        super().on_accepted_epoch(leading, sid, accepted - 1 if sid == self.sid else accepted)

@@ -9,7 +9,7 @@ from typing import Set
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import Durable
-from onethrone.node.protocol.leadership import Leading, LearnerHandler
+from onethrone.node.protocol.leader import LeaderState, LearnerHandler
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("vesoft-inc/nebula#2419",)
@@ -25,7 +25,7 @@ class Bug(Server):
         self.came = set()
         super().lead()
 
-    def handle(self, leading: Leading, conn: int, handler: LearnerHandler, accepted: int) -> None:
+    def handle(self, leading: LeaderState, conn: int, handler: LearnerHandler, accepted: int) -> None:
         if handler.sid in self.came:
             self.refuse(conn, "server %d has come before" % handler.sid)
         else:

@@ -9,8 +9,8 @@ from typing import Optional
 
 from onethrone.node.protocol.connections import Peer
 from onethrone.node.protocol.core import MS
-from onethrone.node.protocol.messages import Notification
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Notification
 
 ORIGIN = ("ZOOKEEPER-481",)
 PROMISE = "convergence"

@@ -5,7 +5,7 @@ Our leader steps down for such a follower, and so would hide the bug.  Here it g
 
 from __future__ import annotations
 
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("vesoft-inc/nebula#685", "ZOOKEEPER-335")
@@ -17,5 +17,5 @@ class Bug(Server):
     def may_promise(self, epoch: int) -> bool:
         return True
 
-    def is_shut_out(self, leading: Leading, sid: int, accepted: int) -> bool:
+    def is_shut_out(self, leading: LeaderState, sid: int, accepted: int) -> bool:
         return False

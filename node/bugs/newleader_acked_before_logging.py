@@ -10,9 +10,9 @@ from typing import Tuple
 from onethrone.node.config import Config
 from onethrone.node.protocol.core import BROADCAST
 from onethrone.node.protocol.events import AppendTxns, Durable
-from onethrone.node.protocol.following import Learning
-from onethrone.node.protocol.messages import Txn
+from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Txn
 
 ORIGIN = ("ZOOKEEPER-3911", "ZOOKEEPER-4262")
 PROMISE = "durability"
@@ -24,7 +24,7 @@ class Bug(Server):
         super().__init__(config, durable)
         self.unlogged: Tuple[Txn, ...] = ()
 
-    def adopt_history(self, learning: Learning) -> None:
+    def adopt_history(self, learning: LearnerState) -> None:
         self.log_late()
         super().adopt_history(learning)
         last = self.out[-1] if self.out else None

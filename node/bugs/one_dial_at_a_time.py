@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Optional
 
 from onethrone.node.protocol.connections import Peer
-from onethrone.node.protocol.messages import Address
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Address
 
 ORIGIN = ("ZOOKEEPER-822", "ZOOKEEPER-3756")
 PROMISE = "convergence"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from onethrone.node.protocol.leadership import LearnerHandler
-from onethrone.node.protocol.messages import Txn
+from onethrone.node.protocol.leader import LearnerHandler
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Txn
 
 ORIGIN = ("ZOOKEEPER-1319", "ZOOKEEPER-962")
 PROMISE = "durability"

@@ -5,7 +5,7 @@ If it crashes in between, it has promised an epoch that it knows nothing of.
 
 from __future__ import annotations
 
-from onethrone.node.protocol.following import Learning
+from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("NodeDB-Lab/nodedb#161", "ZOOKEEPER-1291")
@@ -19,6 +19,6 @@ class Bug(Server):
         self.accepted_epoch = epoch
         return self.current_epoch
 
-    def on_new_leader(self, learning: Learning, zxid: int) -> None:
+    def on_new_leader(self, learning: LearnerState, zxid: int) -> None:
         self.store_accepted_epoch(self.accepted_epoch)
         super().on_new_leader(learning, zxid)

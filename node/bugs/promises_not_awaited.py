@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from onethrone.node.protocol.core import DISCOVERY
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1192",)
@@ -11,7 +11,7 @@ PROMISE = "evidence"
 
 
 class Bug(Server):
-    def hear_epoch_ack(self, leading: Leading, sid: int, epoch: int, zxid: int) -> None:
-        super().hear_epoch_ack(leading, sid, epoch, zxid)
+    def on_epoch_ack(self, leading: LeaderState, sid: int, epoch: int, zxid: int) -> None:
+        super().on_epoch_ack(leading, sid, epoch, zxid)
         if self.phase == DISCOVERY:
             self.establish(leading)

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from onethrone.node.protocol.following import Learning
-from onethrone.node.protocol.messages import PROPOSAL, QuorumPacket
+from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import PROPOSAL, QuorumPacket
 
 ORIGIN = ("ZOOKEEPER-962",)
 PROMISE = "durability"
 
 
 class Bug(Server):
-    def on_sync_packet(self, learning: Learning, packet: QuorumPacket) -> None:
+    def on_sync_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
         if packet.type != PROPOSAL or not learning.synced:
             super().on_sync_packet(learning, packet)

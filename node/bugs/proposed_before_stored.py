@@ -5,9 +5,9 @@ If it crashes in between, it may propose the same epoch again, to others.
 
 from __future__ import annotations
 
-from onethrone.node.protocol.leadership import Leading
-from onethrone.node.protocol.messages import LEADING
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import LEADING
 
 ORIGIN = ("ZOOKEEPER-1291",)
 PROMISE = "epochs"
@@ -20,6 +20,6 @@ class Bug(Server):
         else:
             super().store_accepted_epoch(epoch)
 
-    def establish(self, leading: Leading) -> None:
+    def establish(self, leading: LeaderState) -> None:
         super().store_accepted_epoch(leading.epoch)
         super().establish(leading)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import Durable
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("sofastack/sofa-jraft#34", "hashicorp/raft#108", "tikv/tikv#964")
@@ -16,7 +16,7 @@ class Bug(Server):
         super().__init__(config, durable)
         self.ticks = 0
 
-    def check_quorum(self, leading: Leading) -> None:
+    def check_quorum(self, leading: LeaderState) -> None:
         self.ticks += 1
         if self.ticks % 20 == 0:
             super().check_quorum(leading)

@@ -5,8 +5,8 @@ Votes of different rounds do not count together, so servers that have held diffe
 
 from __future__ import annotations
 
-from onethrone.node.protocol.messages import Notification
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Notification
 
 ORIGIN = ("ZOOKEEPER-275",)
 PROMISE = "convergence"

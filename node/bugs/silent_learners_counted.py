@@ -5,7 +5,7 @@ A partition closes no connection.
 
 from __future__ import annotations
 
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-3240", "camunda/camunda#4656")
@@ -13,5 +13,5 @@ PROMISE = "stepping-down"
 
 
 class Bug(Server):
-    def drop_silent_learners(self, leading: Leading) -> None:
+    def drop_silent_learners(self, leading: LeaderState) -> None:
         return

@@ -6,7 +6,7 @@ from typing import Dict, Tuple
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import Durable
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("eliben/raft#27", "xnnyygn/xraft#33")
@@ -19,7 +19,7 @@ class Bug(Server):
         self.promises: Dict[int, Tuple[int, int]] = {}
         """Every promise that this process ever got."""
 
-    def hear_epoch_ack(self, leading: Leading, sid: int, epoch: int, zxid: int) -> None:
+    def on_epoch_ack(self, leading: LeaderState, sid: int, epoch: int, zxid: int) -> None:
         self.promises[sid] = (epoch, zxid)
         leading.epoch_acks = self.promises
-        super().hear_epoch_ack(leading, sid, epoch, zxid)
+        super().on_epoch_ack(leading, sid, epoch, zxid)

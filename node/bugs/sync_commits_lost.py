@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.node.protocol.following import Learning
+from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-1264", "ZOOKEEPER-1551")
@@ -10,6 +10,6 @@ PROMISE = "durability"
 
 
 class Bug(Server):
-    def on_up_to_date(self, learning: Learning) -> None:
+    def on_up_to_date(self, learning: LearnerState) -> None:
         self.database.applied = len(self.database.log)
         super().on_up_to_date(learning)

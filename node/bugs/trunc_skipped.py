@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from onethrone.node.protocol.messages import DIFF, TRUNC
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import DIFF, TRUNC
 
 ORIGIN = ("ZOOKEEPER-3701",)
 PROMISE = "durability"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from onethrone.node.protocol.messages import TRUNC
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import TRUNC
 
 ORIGIN = ("ZOOKEEPER-1156",)
 PROMISE = "durability"

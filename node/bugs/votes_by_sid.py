@@ -6,7 +6,7 @@ one such place (a Raft voter's) is as bare with one mistake.  A server that miss
 
 from __future__ import annotations
 
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Vote
 
@@ -18,5 +18,5 @@ class Bug(Server):
     def better(self, a: Vote, b: Vote) -> bool:
         return (a.epoch, a.leader) > (b.epoch, b.leader)
 
-    def is_ahead(self, leading: Leading, epoch: int, zxid: int) -> bool:
+    def is_ahead(self, leading: LeaderState, epoch: int, zxid: int) -> bool:
         return epoch > leading.own[0]

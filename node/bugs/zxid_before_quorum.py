@@ -5,7 +5,7 @@ If nobody follows it, its vote beats those of servers that hold committed transa
 
 from __future__ import annotations
 
-from onethrone.node.protocol.leadership import Leading
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("ZOOKEEPER-790",)
@@ -14,7 +14,7 @@ RARE = True
 
 
 class Bug(Server):
-    def propose_epoch(self, leading: Leading) -> None:
+    def propose_epoch(self, leading: LeaderState) -> None:
         self.store_accepted_epoch(leading.epoch)
         self.store_current_epoch(leading.epoch)
         super().propose_epoch(leading)

@@ -28,7 +28,7 @@ from typing import Dict, Optional
 from onethrone.node.config import Config
 from onethrone.node.protocol.core import MS, Core
 from onethrone.node.protocol.events import Dial, Durable, HangUp, Send
-from onethrone.node.protocol.messages import ELECTION, LOOKING, Address, InitialMessage, Notification, QuorumPacket
+from onethrone.node.wire.messages import ELECTION, LOOKING, Address, InitialMessage, Notification, QuorumPacket
 
 V1 = -65536
 GENERIC_OBSERVER = (1 << 63) - 1
@@ -38,7 +38,7 @@ LOOK_AFTER_MS, LOOK_AFTER_TICKS = 1000, 2
 SILENCE_MS, SILENCE_TICKS = 2000, 4
 DIAL_BACK_MS = 500
 """Maximum time for a larger peer to dial back; then we introduce ourselves again."""
-MAX_STRANGERS = 64
+MAX_UNKNOWN_PEERS = 64
 MAX_PENDING = 512
 
 
@@ -71,7 +71,7 @@ def is_wildcard(address: Address) -> bool:
     return address[0] in ("0.0.0.0", "::", "[::]", "0:0:0:0:0:0:0:0", "")
 
 
-class Connections(Core):
+class ConnectionLayer(Core):
     def __init__(self, config: Config, durable: Durable) -> None:
         super().__init__(config, durable)
         self.peers: Dict[int, Peer] = {m.sid: Peer() for m in config.members if m.sid != self.sid}
@@ -89,7 +89,7 @@ class Connections(Core):
 
     # ---- what the layer above does ---------------------------------------------------------------------------------
 
-    def present_notification(self, sid: int) -> Notification:
+    def current_notification(self, sid: int) -> Notification:
         """What we would tell `sid` of our vote and state now."""
         raise NotImplementedError
 
@@ -116,7 +116,7 @@ class Connections(Core):
         """
         if peer.queued is None and peer.last_sent is None and (self.role != LOOKING or sid not in self.voters):
             return None
-        return self.present_notification(sid)
+        return self.current_notification(sid)
 
     # ---- dialling --------------------------------------------------------------------------------------------------
 
@@ -132,12 +132,12 @@ class Connections(Core):
         self.dials[conn] = sid
         self.out.append(Dial(conn, ELECTION, sid, target, self.dial_timeout_ms))
 
-    def on_dialled(self, conn: int) -> None:
+    def on_dialed(self, conn: int) -> None:
         """Our dial of an election port succeeded."""
         sid = self.dials.pop(conn)
         peer = self.peers[sid]
         peer.dialing = None
-        if self.keeps_dialled(sid):
+        if self.keeps_dialed(sid):
             self.out.append(Send(conn, self.introduction))
             self.keep(sid, conn)
             return
@@ -150,7 +150,7 @@ class Connections(Core):
         self.out.append(Send(conn, self.introduction))
         self.out.append(HangUp(conn))
 
-    def keeps_dialled(self, sid: int) -> bool:
+    def keeps_dialed(self, sid: int) -> bool:
         """The larger-sid rule, for the dialer (section 1.2)."""
         return sid < self.sid
 
@@ -182,9 +182,9 @@ class Connections(Core):
             self.reached("too-many-unidentified")
         limit = self.sync_limit if port == ELECTION else self.init_limit
         self.pending[conn] = Pending(port, self.now + limit)
-        self.look_at_pending_by(self.now + limit)
+        self.check_pending_by(self.now + limit)
 
-    def look_at_pending_by(self, deadline: int) -> None:
+    def check_pending_by(self, deadline: int) -> None:
         """Sooner will do: the timer of one that has introduced itself meanwhile is left as it is."""
         self.set_timer("pending", min(self.timers.get("pending", deadline), deadline))
 
@@ -198,7 +198,7 @@ class Connections(Core):
             self.reached("handshake-timed-out")
             self.out.append(HangUp(conn))
         if self.pending:
-            self.look_at_pending_by(min(pending.deadline for pending in self.pending.values()))
+            self.check_pending_by(min(pending.deadline for pending in self.pending.values()))
 
     def refuse(self, conn: int, why: str) -> None:
         """Close an accepted connection that is of no use."""
@@ -219,7 +219,7 @@ class Connections(Core):
             return
         peer = self.peers.get(sid)
         if peer is None:
-            if len(self.peers) >= len(self.config.members) + MAX_STRANGERS:
+            if len(self.peers) >= len(self.config.members) + MAX_UNKNOWN_PEERS:
                 self.refuse(conn, "too many servers that are not in the configuration")
                 return
             self.reached("stranger")
@@ -234,7 +234,7 @@ class Connections(Core):
         address = advertised[0] if advertised else self.addresses.get(sid)
         if address is None:
             self.log("WARN", "Cannot dial back server %d: it named no address" % sid)
-            self.forget_stranger(sid)
+            self.forget_unknown_peer(sid)
             return
         if peer.dialing is not None:
             self.reached("dial-back-waits")
@@ -257,21 +257,21 @@ class Connections(Core):
             address, peer.dial_back = peer.dial_back, None
             self.dial(sid, peer, address)
         elif peer.conn is None:
-            self.forget_stranger(sid)
+            self.forget_unknown_peer(sid)
 
     def on_peer_lost(self, conn: int) -> None:
         sid = self.sid_of.pop(conn)
         self.peers[sid].conn = None
-        self.forget_stranger(sid)
+        self.forget_unknown_peer(sid)
 
-    def forget_stranger(self, sid: int) -> None:
+    def forget_unknown_peer(self, sid: int) -> None:
         peer = self.peers[sid]
         if sid not in self.addresses and peer.conn is None and peer.dialing is None:
             del self.peers[sid]
 
     # ---- looking after connections while LOOKING -------------------------------------------------------------------
 
-    def look_after_connections(self) -> None:
+    def check_connections(self) -> None:
         """Dial the voters that are not connected, and those whose connection looks dead."""
         self.set_timer("connections", self.now + min(LOOK_AFTER_MS * MS, LOOK_AFTER_TICKS * self.tick))
         for sid in sorted(self.voters):

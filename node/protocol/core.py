@@ -19,9 +19,9 @@ from typing import Any, ClassVar, Collection, Dict, List, Optional, Tuple
 from onethrone.node.config import Config
 from onethrone.node.protocol.database import Database
 from onethrone.node.protocol.events import Durable, Effect, Log, Reached, Report, SetTimer, StoreEpoch
-from onethrone.node.protocol.messages import LOOKING, STATE_NAMES
 from onethrone.node.protocol.quorums import Verifier, verifier
 from onethrone.node.protocol.votes import Vote
+from onethrone.node.wire.messages import LOOKING, STATE_NAMES
 
 MS = 1_000_000
 """Nanoseconds in a millisecond."""
@@ -125,8 +125,8 @@ class Core:
 
     def state(self) -> Dict[str, Any]:
         """What a history's `state` op says of this server, without evidence and reason."""
-        vote = self.stated_vote()
-        epoch, established = self.stated_epoch()
+        vote = self.reported_vote()
+        epoch, established = self.reported_epoch()
         return {
             "sid": self.sid,
             "role": STATE_NAMES[self.role],
@@ -151,9 +151,9 @@ class Core:
 
     # ---- what higher layers know -----------------------------------------------------------------------------------
 
-    def stated_vote(self) -> Vote:
+    def reported_vote(self) -> Vote:
         raise NotImplementedError
 
-    def stated_epoch(self) -> Tuple[Optional[int], bool]:
+    def reported_epoch(self) -> Tuple[Optional[int], bool]:
         """The epoch that this server leads or follows, once known; and whether it is its established leader."""
         raise NotImplementedError

@@ -19,9 +19,9 @@ from bisect import bisect_left, bisect_right
 from typing import Dict, List, Optional, Tuple
 
 from onethrone.node.protocol.events import Durable
-from onethrone.node.protocol.messages import Txn
 from onethrone.node.wire import packets
 from onethrone.node.wire.jute import Reader, WireError
+from onethrone.node.wire.messages import Txn
 
 
 class Database:

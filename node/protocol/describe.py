@@ -3,7 +3,7 @@
     Received(7, Notification(...))   ->  "vote for server 5 (epoch 2, zxid 0x200000011, round 3) from server 4, LOOKING"
     Send(7, QuorumPacket(17, ...))   ->  "send LEADERINFO, epoch 6, to server 4"
 
-A connection is a number; `Names` says whose it is, as far as the server itself knows.
+A connection is a number; `PeerNames` says whose it is, as far as the server itself knows.
 """
 
 from __future__ import annotations
@@ -35,7 +35,11 @@ from onethrone.node.protocol.events import (
     TimerDue,
     TruncateLog,
 )
-from onethrone.node.protocol.messages import (
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Ballot, Vote
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.messages import (
     ACKEPOCH,
     FOLLOWERINFO,
     LEADERINFO,
@@ -52,26 +56,22 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from onethrone.node.protocol.server import Server
-from onethrone.node.protocol.votes import Ballot, Vote
-from onethrone.node.wire import packets
-from onethrone.node.wire.jute import WireError
 
-Who = Callable[[int], str]
+PeerNamer = Callable[[int], str]
 """The name of the server at the other end of a connection, or the connection itself."""
 
 _OPCODES = {1: "create", 2: "delete", 3: "exists", 4: "getData", 5: "setData", 9: "sync", 15: "create2"}
 _OPCODES |= {-10: "createSession", -11: "closeSession"}
 
 
-class Names:
+class PeerNames:
     """Whose each connection of a server process is, as the server itself learned it; also of those that are gone."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._sids: dict[int, int] = {}
 
-    def learn(self) -> None:
+    def refresh(self) -> None:
         """Look again: the server has made a step."""
         server = self._server
         self._sids.update(server.dials)
@@ -134,12 +134,12 @@ def label(said: Message) -> str:
     return "introduction" if isinstance(said, InitialMessage) else "snapshot"
 
 
-def _connection(conn: int, who: Who) -> str:
+def _connection(conn: int, who: PeerNamer) -> str:
     name = who(conn)
     return f"connection {conn}" + ("" if name == f"connection {conn}" else f" to {name}")
 
 
-def event(told: Event, who: Who) -> str:  # noqa: PLR0911 - a sentence for each kind
+def event(told: Event, who: PeerNamer) -> str:  # noqa: PLR0911 - a sentence for each kind
     """What the core was told."""
     if isinstance(told, Received):
         return f"{message(told.message)}, from {who(told.conn)}"
@@ -157,7 +157,7 @@ def event(told: Event, who: Who) -> str:  # noqa: PLR0911 - a sentence for each 
     return f"a client asks: {_OPCODES.get(request.type, f'type {request.type}')} (session {request.session:#x})"
 
 
-def effect(asked: Effect, who: Who, now: int) -> str:  # noqa: PLR0911 - a sentence for each kind
+def effect(asked: Effect, who: PeerNamer, now: int) -> str:  # noqa: PLR0911 - a sentence for each kind
     """What the core asks for at `now` (ns of its own clock)."""
     if isinstance(asked, Send):
         return f"send {message(asked.message)}, to {who(asked.conn)}"
@@ -207,7 +207,7 @@ def transition(value: Mapping[str, Any]) -> str:
 # ---- a server's whole state ------------------------------------------------------------------------------------------
 
 _UNCHANGING = ("config", "config_text", "verifier", "voters", "introduction", "addresses", "out", "now", "reported")
-_TIMES = ("deadline", "started_at", "heard_at", "give_up_at", "not_before", "unanswered_since", "finalize_at")
+_TIMES = ("deadline", "started_at", "last_received_at", "give_up_at", "not_before", "unanswered_since", "finalize_at")
 _SHOWN_ITEMS = 12
 
 

@@ -25,11 +25,11 @@ from __future__ import annotations
 from typing import Any, Dict, List, Optional
 
 from onethrone.node.config import Config
-from onethrone.node.protocol.connections import Connections
+from onethrone.node.protocol.connections import ConnectionLayer
 from onethrone.node.protocol.core import DISCOVERY, ELECTION_PHASE, INT64_MIN, MAX_EPOCH, MS, epoch_of
 from onethrone.node.protocol.events import Durable
-from onethrone.node.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Notification
 from onethrone.node.protocol.votes import Ballot, Vote, ballot_of, beats, same_vote, votes_evidence
+from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Notification
 
 FINALIZE_WAIT_MS = 200
 NON_VOTER_INTERVAL_MS = 400
@@ -51,7 +51,7 @@ def config_text(config: Config) -> str:
     return "\n".join([*lines, "version=0"])
 
 
-class Election(Connections):
+class ElectionLayer(ConnectionLayer):
     def __init__(self, config: Config, durable: Durable) -> None:
         super().__init__(config, durable)
         self.config_text = config_text(config)
@@ -89,8 +89,8 @@ class Election(Connections):
         self.report(reason, evidence)
         for peer in self.peers.values():
             peer.unanswered_since = 0
-        self.look_after_connections()
-        self.tell_all()
+        self.check_connections()
+        self.broadcast_proposal()
         self.count_own_vote()
 
     def initial_proposal(self) -> Vote:
@@ -105,20 +105,20 @@ class Election(Connections):
             self.role, vote.leader, vote.zxid, round_, vote.epoch, NOTIFICATION_VERSION, self.config_text
         )
 
-    def tell_all(self) -> None:
+    def broadcast_proposal(self) -> None:
         """Tell every voter our proposal, and again after the interval (section 3.2)."""
         message = self.notification(self.proposal, self.round)
-        for sid in self.peers_to_tell():
+        for sid in self.voting_peers():
             self.send_to(sid, message)
         self.set_timer("election", self.now + self.interval)
 
-    def peers_to_tell(self) -> List[int]:
+    def voting_peers(self) -> List[int]:
         return [sid for sid in self.peers if sid in self.voters]
 
     def on_election_timer(self) -> None:
         """Nothing came of it: tell again, and be slower the next time (section 3.4)."""
         self.interval = self.next_interval(self.interval)
-        self.tell_all()
+        self.broadcast_proposal()
 
     def first_interval(self) -> int:
         return self.config.min_notification_interval_ms * MS
@@ -129,7 +129,7 @@ class Election(Connections):
             longest = min(longest, NON_VOTER_INTERVAL_MS)
         return min(2 * interval, longest * MS)
 
-    def hurry(self) -> None:
+    def reset_backoff(self) -> None:
         """Something new was heard: ask again soon, however long the interval has grown."""
         shortest = self.first_interval()
         if self.interval > shortest:
@@ -147,7 +147,7 @@ class Election(Connections):
 
     # ---- notifications ---------------------------------------------------------------------------------------------
 
-    def present_notification(self, sid: int) -> Notification:
+    def current_notification(self, sid: int) -> Notification:
         if self.role == LOOKING:
             return self.notification(self.proposal, self.round)
         return self.notification(self.vote, self.vote.round if sid in self.voters else self.round)
@@ -160,25 +160,25 @@ class Election(Connections):
         if sid not in self.voters:
             if n.state == LOOKING:
                 self.reached("non-voter-asks")
-                self.tell_vote(sid)
+                self.send_vote(sid)
         elif self.role == LOOKING:
             if n.state == LOOKING and n.round < self.round:
                 self.reached("lower-round-answered")
-                self.tell_vote(sid)
+                self.send_vote(sid)
             self.on_vote(sid, n)
         elif n.state == LOOKING:
             if self.role == LEADING:
                 self.on_looking_while_leading(sid)
-            self.tell_vote(sid)
+            self.send_vote(sid)
 
-    def tell_vote(self, sid: int) -> None:
+    def send_vote(self, sid: int) -> None:
         """Tell a server that is LOOKING our vote, if anybody counts it.
 
         In ZooKeeper's dispatch observers answer, too, and are answered whatever their state: an observer and a voter
         that is LOOKING talk as fast as the network lets them, until there is a quorum that elects somebody.
         """
         if self.is_voter:
-            self.send_to(sid, self.present_notification(sid))
+            self.send_to(sid, self.current_notification(sid))
 
     def on_vote(self, sid: int, n: Notification) -> None:
         """A voter's notification, while we are LOOKING (section 3.5)."""
@@ -209,7 +209,7 @@ class Election(Connections):
             # It enters our round only now: while it still followed, it dropped the vote that we told it.  ZooKeeper
             # leaves it at that, and loses 200 ms until the vote is told again.
             self.reached("late-voter-told")
-            self.send_to(sid, self.present_notification(sid))
+            self.send_to(sid, self.current_notification(sid))
         self.record(sid, ballot_of(n, 0))
 
     def join_round(self, heard: Vote) -> None:
@@ -223,7 +223,7 @@ class Election(Connections):
         self.proposal = Vote(vote.leader, vote.zxid, self.round, vote.epoch)
         self.finalize_at = None
         self.interval = self.first_interval()
-        self.tell_all()
+        self.broadcast_proposal()
         self.count_own_vote()
 
     def count_own_vote(self) -> None:
@@ -242,7 +242,7 @@ class Election(Connections):
         if not ballot.repeats(self.recvset.get(sid)):
             self.recvset[sid] = ballot
             if sid != self.sid:
-                self.hurry()
+                self.reset_backoff()
         if not self.is_quorum(self.supporters(self.recvset, self.own_ballot())):
             if self.finalize_at is not None:
                 self.reached("quorum-lost-in-finalize-wait")
@@ -266,7 +266,7 @@ class Election(Connections):
         """The vote of a server that follows or leads (the FOLLOWING / LEADING rows of section 3.5)."""
         reference = ballot_of(n, n.version)
         if not reference.repeats(self.outofelection.get(sid)):
-            self.hurry()
+            self.reset_backoff()
         if n.round == self.round:
             self.record(sid, ballot_of(n, 0))
             if self.is_settled(self.recvset, reference):

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from typing import Any, Dict, NamedTuple, Optional, Tuple, Union
 
-from onethrone.node.protocol.messages import Address, Message, Txn, Value
+from onethrone.node.wire.messages import Address, Message, Txn, Value
 
 # ---- events ------------------------------------------------------------------------------------------------------
 

@@ -23,10 +23,11 @@ from onethrone.node.protocol.events import (
     StepDown,
     TimerDue,
 )
-from onethrone.node.protocol.following import Learner
-from onethrone.node.protocol.leadership import SYNCED
-from onethrone.node.protocol.leading import Leader
-from onethrone.node.protocol.messages import (
+from onethrone.node.protocol.leader import SYNCED, LeaderLayer
+from onethrone.node.protocol.learner import LearnerLayer
+from onethrone.node.protocol.votes import Vote
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     FOLLOWERINFO,
     LEADING,
     LOOKING,
@@ -38,14 +39,12 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from onethrone.node.protocol.votes import Vote
-from onethrone.node.wire import packets
 
 HOLD_MS = 1000
 """Maximum time to hold a learner that came while we are LOOKING: as long as it would retry."""
 
 
-class Server(Leader, Learner):
+class Server(LeaderLayer, LearnerLayer):
     """A server, its state in plain attributes.
 
     Besides `start`, `step` and `state`, an agent may read: `role`, `phase`, `round`, `vote`, `serving`,
@@ -81,7 +80,7 @@ class Server(Leader, Learner):
         elif isinstance(event, Accepted):
             self.on_accepted(event.conn, event.port)
         elif isinstance(event, ClientRequest):
-            self.on_request_of_client(event)
+            self.on_client_request(event)
         elif isinstance(event, StepDown):
             self.stop_leading("asked to step down")
         return self.take_effects()
@@ -106,7 +105,7 @@ class Server(Leader, Learner):
         elif name == "finalize":
             self.on_finalize_timer()
         elif name == "connections":
-            self.look_after_connections()
+            self.check_connections()
         elif name == "pending":
             self.on_pending_timer()
 
@@ -139,13 +138,13 @@ class Server(Leader, Learner):
             self.reached("learner-held")
             pending.held = packet
             pending.deadline = self.now + HOLD_MS * MS
-            self.look_at_pending_by(pending.deadline)
+            self.check_pending_by(pending.deadline)
         else:
             self.refuse(conn, "we do not lead")
 
     def on_connected(self, conn: int) -> None:
         if conn in self.dials:
-            self.on_dialled(conn)
+            self.on_dialed(conn)
         elif self.learning is not None and conn == self.learning.conn:
             self.on_leader_connected(self.learning)
 
@@ -161,7 +160,7 @@ class Server(Leader, Learner):
         elif self.learning is not None and conn == self.learning.conn:
             self.on_leader_lost(self.learning, reason)
 
-    def on_request_of_client(self, request: ClientRequest) -> None:
+    def on_client_request(self, request: ClientRequest) -> None:
         if not self.serving:
             self.fail(request, packets.CONNECTION_LOSS)
         elif self.leading is not None:
@@ -181,10 +180,10 @@ class Server(Leader, Learner):
 
     # ---- what is said of this server -------------------------------------------------------------------------------
 
-    def stated_vote(self) -> Vote:
+    def reported_vote(self) -> Vote:
         return self.proposal if self.role == LOOKING else self.vote
 
-    def stated_epoch(self) -> Tuple[Optional[int], bool]:
+    def reported_epoch(self) -> Tuple[Optional[int], bool]:
         if self.leading is not None:
             epoch = self.leading.epoch if self.leading.proposed else None
             return epoch, self.phase != DISCOVERY

@@ -19,7 +19,7 @@ import sys
 from typing import Dict, List, NamedTuple, Optional
 
 from onethrone.node.protocol.core import BROADCAST, DISCOVERY, ELECTION_PHASE, SYNCHRONIZATION
-from onethrone.node.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, STATE_NAMES
+from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, STATE_NAMES
 
 
 class ServerState(NamedTuple):

@@ -5,7 +5,7 @@ gets its transactions from its leader, a leader makes them of requests.  What ha
 same.
 
 1.  The log on disk and the log in memory change together.  Each change of the database stands beside the effect that
-    makes it durable: `append`, `cut_back`, `replace`, `compact`.  Nothing else changes the log.
+    makes it durable: `append`, `truncate`, `replace`, `compact`.  Nothing else changes the log.
 2.  A transaction is applied to the tree when it is known to be committed, and then answers the client that asked for
     it, if that client is one of ours.  A request is recognised by its session and its cxid.
 3.  A long log is compacted: its older part becomes a snapshot.
@@ -20,17 +20,17 @@ from __future__ import annotations
 
 from typing import Dict, List, Tuple
 
-from onethrone.node.protocol.election import Election
+from onethrone.node.protocol.election import ElectionLayer
 from onethrone.node.protocol.events import AppendTxns, ClientRequest, Reply, StoreSnapshot, TruncateLog
-from onethrone.node.protocol.messages import Txn
 from onethrone.node.wire import packets
 from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.messages import Txn
 
-Waiting = Tuple[int, int, int]
+PendingRequest = Tuple[int, int, int]
 """A client's request that is not answered yet: session, cxid and type."""
 
 
-class Transactions(Election):
+class TransactionLayer(ElectionLayer):
     # ---- the log: on disk and in memory alike ------------------------------------------------------------------
 
     def append(self, txns: Tuple[Txn, ...]) -> None:
@@ -39,7 +39,7 @@ class Transactions(Election):
             self.out.append(AppendTxns(txns))
             self.database.append(txns)
 
-    def cut_back(self, zxid: int) -> None:
+    def truncate(self, zxid: int) -> None:
         """Drop what is logged above `zxid`."""
         self.out.append(TruncateLog(zxid))
         self.database.truncate(zxid)
@@ -70,13 +70,13 @@ class Transactions(Election):
 
     # ---- the tree, and our clients -----------------------------------------------------------------------------
 
-    def apply(self, zxid: int, waiting: List[Waiting]) -> None:
+    def apply(self, zxid: int, waiting: List[PendingRequest]) -> None:
         """Everything up to `zxid` is committed: apply it, and answer those of our clients who wait for it."""
         for txn in self.database.commit(zxid):
             if waiting:
                 self.answer(waiting, txn)
 
-    def answer(self, waiting: List[Waiting], txn: Txn) -> None:
+    def answer(self, waiting: List[PendingRequest], txn: Txn) -> None:
         """Answer the client whose request became `txn`, if it is one of ours."""
         for at, (session, cxid, kind) in enumerate(waiting):
             if session == txn.session and cxid == txn.cxid and kind != packets.SYNC_OP:

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from typing import Any, Dict, Iterable, Optional, Tuple
 
-from onethrone.node.protocol.messages import LOOKING, STATE_NAMES, Notification, Value
+from onethrone.node.wire.messages import LOOKING, STATE_NAMES, Notification, Value
 
 
 class Vote(Value):

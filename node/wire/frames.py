@@ -25,7 +25,9 @@ from __future__ import annotations
 import struct
 from typing import Generator, List, Optional, Tuple
 
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import jute
+from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.messages import (
     REQUEST,
     SNAP,
     Address,
@@ -35,8 +37,6 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from onethrone.node.wire import jute
-from onethrone.node.wire.jute import WireError
 
 __all__ = ["V1", "V2", "ElectionDecoder", "QuorumDecoder", "WireError", "encode", "format_address"]
 

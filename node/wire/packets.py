@@ -10,10 +10,10 @@ import struct
 from functools import lru_cache
 from typing import Dict, List, NamedTuple, Optional, Tuple
 
-from onethrone.node.protocol.messages import Txn
 from onethrone.node.wire import jute
 from onethrone.node.wire.frames import SIGNATURE
 from onethrone.node.wire.jute import Reader, WireError
+from onethrone.node.wire.messages import Txn
 
 PROTOCOL_VERSION = 0x10000
 

@@ -21,7 +21,7 @@ from tests.benchmarks.search_trials import ABLATED, ABLATION_TRIALS, ABLATIONS, 
 ROOT = Path(__file__).parents[2]
 PAGE, PICTURE = ROOT / "docs" / "search-trials.md", ROOT / "docs" / "search-trials.svg"
 ALPHA = 0.05
-HARD = [name for name in bugs.names() if bugs.about(name).rare]
+HARD = [name for name in bugs.names() if bugs.info(name).rare]
 EASY = [name for name in bugs.names() if name not in HARD]
 
 Tried = dict[tuple[str, str], list[SearchTrial]]

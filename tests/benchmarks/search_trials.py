@@ -33,12 +33,12 @@ def planned() -> Iterator[tuple[str, str, int]]:
     from onethrone.node import bugs  # here, so that a worker has chosen the compiled modules by then
 
     for turn in range(HARD_TRIALS):
-        yield from ((bug, arm, turn) for bug in bugs.names() if bugs.about(bug).rare for arm in (RANDOM, GUIDED))
+        yield from ((bug, arm, turn) for bug in bugs.names() if bugs.info(bug).rare for arm in (RANDOM, GUIDED))
         number, odd = divmod(turn, 2)
         if odd and number < ABLATION_TRIALS:
             yield from ((bug, arm, number) for bug in ABLATED for arm in ABLATIONS)
         elif not odd and number < EASY_TRIALS:
-            easy = [bug for bug in bugs.names() if not bugs.about(bug).rare]
+            easy = [bug for bug in bugs.names() if not bugs.info(bug).rare]
             yield from ((bug, arm, number) for bug in easy for arm in (RANDOM, GUIDED))
 
 

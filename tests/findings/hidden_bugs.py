@@ -9,9 +9,9 @@ from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
 from onethrone.harness.explore.retelling import Retelling
 from onethrone.harness.explore.search import Exploration
 from onethrone.harness.explore.waiting import CONVERGENCE_MS
-from onethrone.node.protocol.messages import Notification
 from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Vote
+from onethrone.node.wire.messages import Notification
 
 
 class CountsOldVotes(Server):

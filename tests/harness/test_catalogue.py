@@ -33,7 +33,7 @@ KEPT = sorted(file.stem for file in HERE.iterdir())
 @pytest.mark.parametrize("name", KEPT)
 def test_the_smallest_case_shows_the_bug_and_the_correct_server_keeps_every_promise_on_it(name: str) -> None:
     case = case_file.load(HERE / f"{name}.json")
-    bug = bugs.about(name)
+    bug = bugs.info(name)
     assert (case.bug, case.promise) == (name, bug.promise)
     assert len(case.schedule.faults) <= FAULTS_MAX
     planted = case.run()
@@ -52,9 +52,9 @@ def test_a_case_is_kept_of_every_bug() -> None:
 
 
 def test_the_catalogue_holds_safety_and_liveness_and_an_origin_for_each() -> None:
-    catalogue = [bugs.about(name) for name in bugs.names()]
+    catalogue = [bugs.info(name) for name in bugs.names()]
     assert len(catalogue) >= 30
-    assert all(bug.origin and bug.what.endswith(".") for bug in catalogue)
+    assert all(bug.origin and bug.description.endswith(".") for bug in catalogue)
     promises = {bug.promise for bug in catalogue}
     assert promises == {*names.SAFETY, *names.LIVENESS}
 

@@ -120,7 +120,7 @@ def test_a_message_is_freed_safely_however_deep_it_lies_in_what_is_freed() -> No
     code = """
 from onethrone.harness.simulator import compiled
 assert compiled.use()
-from onethrone.node.protocol.messages import QuorumPacket
+from onethrone.node.wire.messages import QuorumPacket
 for depth in range(200):
     nested = [QuorumPacket(1, zxid, None) for zxid in range(3)]
     for _ in range(depth):
@@ -166,7 +166,7 @@ def test_a_dataclass_that_is_spelt_out_has_the_same_fields_defaults_and_equality
         one, same, other = (names["Learning"](3, 10, epoch=epoch) for epoch in (5, 5, 6))
         return vars(one), one == same, one == other, one.waiting is same.waiting, is_dataclass(one)
 
-    text = compiled._source("onethrone.node.protocol.following").read_text()
+    text = compiled._source("onethrone.node.protocol.learner").read_text()
     fields, *alike, generated = made(text)
     assert generated
     assert made(hints.with_hints(text)) == (fields, *alike, False)

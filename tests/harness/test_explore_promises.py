@@ -13,9 +13,9 @@ from onethrone.harness.explore.retelling import Retelling
 from onethrone.harness.explore.search import Exploration
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import Durable, Send
-from onethrone.node.protocol.leadership import Leading
-from onethrone.node.protocol.messages import COMMIT, QuorumPacket, Txn
+from onethrone.node.protocol.leader import LeaderState
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import COMMIT, QuorumPacket, Txn
 
 TWO = ExplorationBounds(servers=2, epochs=2)
 
@@ -29,7 +29,7 @@ def broken(core: type[Server], bounds: ExplorationBounds = TWO) -> list[str]:
 
 
 class QuitsForGoodAtItsFirstTick(Server):
-    def check_quorum(self, leading: Leading) -> None:
+    def check_quorum(self, leading: LeaderState) -> None:
         self.stop_leading("it has had enough")
 
     def start_role(self) -> None:
@@ -38,7 +38,7 @@ class QuitsForGoodAtItsFirstTick(Server):
 
 
 class ForgetsItsEpochAtItsFirstTick(Server):
-    def check_quorum(self, leading: Leading) -> None:
+    def check_quorum(self, leading: LeaderState) -> None:
         self.store_accepted_epoch(0)
         self.report("it forgot")
 
@@ -49,8 +49,8 @@ class ShowsNoNewleaderAcks(Server):
 
 
 class FollowsInAnotherEpoch(Server):
-    def stated_epoch(self) -> tuple[int | None, bool]:
-        epoch, established = super().stated_epoch()
+    def reported_epoch(self) -> tuple[int | None, bool]:
+        epoch, established = super().reported_epoch()
         return epoch - 1 if self.learning and epoch else epoch, established
 
 
@@ -87,7 +87,7 @@ class CommitsWithTheNextPing(Server):
         super().__init__(config, durable)
         self.unsent = 0
 
-    def commit_txn(self, leading: Leading, txn: Txn) -> None:
+    def commit_txn(self, leading: LeaderState, txn: Txn) -> None:
         super().commit_txn(leading, txn)
         commit, self.unsent = QuorumPacket(COMMIT, txn.zxid, None), txn.zxid
         self.out = [effect for effect in self.out if not (isinstance(effect, Send) and effect.message == commit)]

@@ -6,7 +6,7 @@ from onethrone.harness.simulator.clock import MS
 from onethrone.nemesis.faults import Fault
 from onethrone.node.agent.storage import CURRENT
 from onethrone.node.protocol.events import StepDown
-from onethrone.node.protocol.messages import ELECTION, PING, QuorumPacket
+from onethrone.node.wire.messages import ELECTION, PING, QuorumPacket
 from tests.harness.simulated import Ensemble
 
 
@@ -18,7 +18,7 @@ def test_what_a_stalled_switch_held_arrives_at_once_even_when_its_sender_has_giv
     path = ensemble.world.network.paths[low, high]
     ensemble.world.network.hold(path)
     since = ensemble.world.now
-    vote = ensemble.process(low).server.present_notification(int(high[1:]))
+    vote = ensemble.process(low).server.current_notification(int(high[1:]))
     ensemble.world.network.send(pipe, vote)
     ensemble.until(lambda: link.dead)  # nothing was acknowledged for tickTime x syncLimit
     assert ensemble.deliveries(since, low, high) == []

@@ -21,8 +21,8 @@ from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSet
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
-from onethrone.node.protocol.messages import Notification
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Notification
 
 SHORT = SimulatorSettings(duration_s=40.0)
 ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
@@ -239,7 +239,7 @@ class Echoing(Server):
     def on_notification(self, sid: int, n: Notification) -> None:
         super().on_notification(sid, n)
         for _ in range(2):
-            self.send_to(sid, self.present_notification(sid))
+            self.send_to(sid, self.current_notification(sid))
 
 
 def test_servers_that_multiply_their_messages_end_their_run_as_unknown() -> None:

@@ -16,7 +16,7 @@ from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.node.agent.storage import ACCEPTED, CURRENT
 from onethrone.node.protocol.events import AppendTxns, Dial, Effect, HangUp, Lost, Received, Reply, StoreEpoch, TimerDue
-from onethrone.node.protocol.messages import ELECTION, PING, QuorumPacket, Txn
+from onethrone.node.wire.messages import ELECTION, PING, QuorumPacket, Txn
 from onethrone.node.wire.packets import SYNC_OP
 from tests.harness.simulated import Ensemble
 
@@ -118,7 +118,7 @@ def test_unacknowledged_data_on_the_election_port_ends_the_connection_after_the_
         ensemble.world.network.paths[one, other].blocked += 1
     since = ensemble.world.now
     process = ensemble.process(low)
-    message = process.server.present_notification(int(high[1:]))
+    message = process.server.current_notification(int(high[1:]))
     ensemble.world.network.send(pipe, message)
     patience = ensemble.world.network.patience / SECOND
     ensemble.run(patience * 0.9)
@@ -136,7 +136,7 @@ def test_a_connection_whose_wait_for_an_acknowledgement_was_over_once_times_out_
     a, b = sorted(name for name in ensemble.world.hosts if name != leader)
     link, pipe = ensemble.connection(a, b, ELECTION)
     there, back = ensemble.world.network.paths[a, b], ensemble.world.network.paths[b, a]
-    message = ensemble.process(a).server.present_notification(int(b[1:]))
+    message = ensemble.process(a).server.current_notification(int(b[1:]))
     patience = ensemble.world.network.patience / SECOND
     there.blocked += 1
     back.blocked += 1

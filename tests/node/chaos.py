@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 from onethrone.node.protocol.core import BROADCAST
-from onethrone.node.protocol.messages import LEADING
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import LEADING
 from tests.node.promises import Broken
 from tests.node.world import SECOND, SmallWorld
 

@@ -3,7 +3,7 @@
 1.  Every effect can be performed: its fields have their types, a message can be encoded, a mark is a known one, a
     report is JSON, and nothing is said on a connection that was hung up (events.py).
 2.  The state is plain data of its declared types (core.py).
-3.  Role and state agree: who leads has a `Leading`, who follows a `Learning`, who elects neither.
+3.  Role and state agree: who leads has a `LeaderState`, who follows a `LearnerState`, who elects neither.
 4.  Nothing waits for ever: each thing that is waited for has its timer, and a role that was left has none.
 5.  Both directions of each index agree: a connection is a peer's exactly if it is that peer's connection.
 """
@@ -22,12 +22,12 @@ from onethrone.harness.simulator.marks import known
 from onethrone.node.protocol.connections import Peer, Pending
 from onethrone.node.protocol.core import BROADCAST, DISCOVERY, ELECTION_PHASE, SYNCHRONIZATION
 from onethrone.node.protocol.events import Dial, Effect, HangUp, Log, Reached, Reply, Report, Send, SetTimer
-from onethrone.node.protocol.following import Learning
-from onethrone.node.protocol.leadership import Leading
-from onethrone.node.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Txn, Value
+from onethrone.node.protocol.leader import LeaderState
+from onethrone.node.protocol.learner import LearnerState
 from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Ballot, Vote
 from onethrone.node.wire import frames
+from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Txn, Value
 from onethrone.node.wire.packets import CREATE, CREATE2
 
 
@@ -54,8 +54,8 @@ class ServerFields:
     outofelection: dict[int, Ballot]
     finalize_at: int | None
     interval: int
-    learning: Learning | None
-    leading: Leading | None
+    learning: LearnerState | None
+    leading: LeaderState | None
     highest_accepted: int
 
 

@@ -7,7 +7,8 @@ from onethrone.node.protocol.events import (
     Durable,
     Effect,
 )
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     DIFF,
     FOLLOWING,
     LEADERINFO,
@@ -16,7 +17,6 @@ from onethrone.node.protocol.messages import (
     QUORUM,
     UPTODATE,
 )
-from onethrone.node.wire import packets
 from tests.node.probe import Probe, durable, txn, z
 
 

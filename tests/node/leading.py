@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from onethrone.node.protocol.events import ClientRequest, Durable, Effect
-from onethrone.node.protocol.messages import ACK, LEADING, QuorumPacket
 from onethrone.node.wire import packets
+from onethrone.node.wire.messages import ACK, LEADING, QuorumPacket
 from tests.node.probe import Probe, durable, z
 
 

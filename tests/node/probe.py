@@ -30,9 +30,9 @@ from onethrone.node.protocol.events import (
     TimerDue,
     TruncateLog,
 )
-from onethrone.node.protocol.messages import ELECTION, LOOKING, QUORUM, InitialMessage, Notification, QuorumPacket, Txn
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
+from onethrone.node.wire.messages import ELECTION, LOOKING, QUORUM, InitialMessage, Notification, QuorumPacket, Txn
 from tests.node.contract import Ledger
 from tests.node.world import configs
 

@@ -14,8 +14,8 @@ from typing import Any
 
 from onethrone.node.protocol.core import epoch_of
 from onethrone.node.protocol.events import AppendTxns, Effect, Report, StoreEpoch, StoreSnapshot
-from onethrone.node.protocol.messages import Txn
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import Txn
 
 
 class Broken(AssertionError):

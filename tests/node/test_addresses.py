@@ -25,8 +25,8 @@ from onethrone.node.agent.agent import EXIT_OK, EXIT_PORT, Agent, EventsFile
 from onethrone.node.agent.links import Links
 from onethrone.node.config import Config, Member
 from onethrone.node.protocol.events import Connected, Dial, Event, Lost
-from onethrone.node.protocol.messages import ELECTION, QUORUM
 from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import ELECTION, QUORUM
 from tests.addresses import network
 
 DEADLINE_S = 60.0

@@ -15,14 +15,14 @@ import pytest
 from onethrone.harness.workloads.base import Failed, Unknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.node.agent.agent import Agent, EventsFile
-from onethrone.node.agent.journal import Journal, JournalStep, Start, digest, read, repeat
+from onethrone.node.agent.journal import Journal, JournalStep, Start, digest, read, replay
 from onethrone.node.agent.storage import Storage
 from onethrone.node.config import Config, Member
 from onethrone.node.protocol.events import Accepted, Event, Received
-from onethrone.node.protocol.messages import InitialMessage
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
 from onethrone.node.wire.frames import V1, encode
+from onethrone.node.wire.messages import InitialMessage
 from tests.addresses import network
 from tests.ensembles import Servers
 
@@ -232,7 +232,7 @@ def test_every_journal_repeats_step_by_step_across_crashes(three: Servers) -> No
         three.kill(host)
     for host in three.hosts:
         starts = steps = 0
-        for entry, effects in repeat(read(str(Path(three.places[host].directory) / "journal.jsonl"))):
+        for entry, effects in replay(read(str(Path(three.places[host].directory) / "journal.jsonl"))):
             assert digest(effects) == entry.effects, entry
             starts += isinstance(entry, Start)
             steps += not isinstance(entry, Start)
@@ -297,7 +297,7 @@ def test_a_long_log_becomes_a_snapshot_from_which_servers_restart_and_are_synchr
         check(servers)
         for host in servers.hosts:
             servers.kill(host)
-            for entry, effects in repeat(read(str(servers.directories[host] / "journal.jsonl"))):
+            for entry, effects in replay(read(str(servers.directories[host] / "journal.jsonl"))):
                 assert digest(effects) == entry.effects, entry
 
 
@@ -331,7 +331,7 @@ def test_what_a_peer_says_before_the_core_has_started_waits_for_the_start(tmp_pa
         agent.storage.close()
 
     asyncio.run(dialled_early())
-    entries = list(repeat(read(str(journal))))
+    entries = list(replay(read(str(journal))))
     assert isinstance(entries[0][0], Start)
     assert [type(entry.event) for entry, _ in entries[1:3] if isinstance(entry, JournalStep)] == [Accepted, Received]
     for entry, effects in entries:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from onethrone.node.protocol import broadcast
+from onethrone.node.protocol import leader
 from onethrone.node.protocol.events import AppendTxns, ClientRequest, Log, Reached, Reply, StoreSnapshot
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -20,7 +21,6 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     Txn,
 )
-from onethrone.node.wire import packets
 from tests.node.leading import create, elected, serving, types
 from tests.node.probe import shape, z
 
@@ -143,7 +143,7 @@ def test_a_client_of_the_leader_may_sync() -> None:
 
 def test_outstanding_transactions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Our own client is told; a follower whose request cannot be taken is closed, and comes again."""
-    monkeypatch.setattr(broadcast, "MAX_OUTSTANDING", 2)
+    monkeypatch.setattr(leader, "MAX_OUTSTANDING", 2)
     probe, conn = serving()
     late = probe.learner(2, accepted=1)
     create(probe, 1)

@@ -1,14 +1,14 @@
-"""Warnings have a budget (node/agent/complaints.py)."""
+"""Warnings have a budget (node/agent/rate_limited_log.py)."""
 
 from __future__ import annotations
 
-from onethrone.node.agent.complaints import BURST, MAX_LENGTH, WINDOW_S, Complaints
+from onethrone.node.agent.rate_limited_log import BURST, MAX_LENGTH, WINDOW_S, RateLimitedLog
 
 
 def test_warnings_over_the_budget_are_counted_and_the_count_is_said_when_the_window_ends() -> None:
     lines: list[str] = []
     now = [1000.0]
-    complaints = Complaints(lambda level, text: lines.append(f"{level} {text}"), lambda: now[0])
+    complaints = RateLimitedLog(lambda level, text: lines.append(f"{level} {text}"), lambda: now[0])
     for number in range(BURST + 7):
         complaints.log("WARN", str(number))
     complaints.log("ERROR", "of another level")
@@ -23,7 +23,7 @@ def test_warnings_over_the_budget_are_counted_and_the_count_is_said_when_the_win
 def test_every_level_has_a_budget() -> None:
     lines: list[str] = []
     now = [1000.0]
-    complaints = Complaints(lambda level, text: lines.append(level), lambda: now[0])
+    complaints = RateLimitedLog(lambda level, text: lines.append(level), lambda: now[0])
     for level in ("WARN", "ERROR", "INFO"):
         for _ in range(10_000):
             complaints.log(level, "again")
@@ -35,7 +35,7 @@ def test_every_level_has_a_budget() -> None:
 
 def test_a_line_is_bounded_and_holds_no_control_characters() -> None:
     lines: list[str] = []
-    complaints = Complaints(lambda level, text: lines.append(text))
+    complaints = RateLimitedLog(lambda level, text: lines.append(text))
     complaints.log("WARN", "cannot connect to server 7 at \x1b]0;title\x07\u202e\n" + "x" * 2000)
     (line,) = lines
     assert line.startswith(r"cannot connect to server 7 at \x1b]0;title\x07\u202e\n" + "xxx")

@@ -8,7 +8,7 @@ import pytest
 
 from onethrone.node.protocol.core import MS
 from onethrone.node.protocol.events import Connected, Dial, Effect, HangUp, Lost, Received, Send
-from onethrone.node.protocol.messages import ELECTION, FOLLOWING, LEADING, LOOKING, QUORUM, InitialMessage, Notification
+from onethrone.node.wire.messages import ELECTION, FOLLOWING, LEADING, LOOKING, QUORUM, InitialMessage, Notification
 from tests.node.probe import Probe
 
 

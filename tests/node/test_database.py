@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from onethrone.node.protocol.database import Database
 from onethrone.node.protocol.events import Durable
-from onethrone.node.protocol.messages import Txn
 from onethrone.node.wire import packets
+from onethrone.node.wire.messages import Txn
 from tests.node.probe import durable, txn, z
 
 LOG = (z(1, 1), z(1, 2), z(2, 1))

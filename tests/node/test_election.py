@@ -8,9 +8,9 @@ from onethrone.node.config import Config, Member
 from onethrone.node.protocol.core import MAX_EPOCH, MS
 from onethrone.node.protocol.election import MAX_ROUND, config_text
 from onethrone.node.protocol.events import Durable
-from onethrone.node.protocol.messages import FOLLOWING, LEADING, LOOKING, OBSERVING
 from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Vote
+from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING
 from tests.node.probe import EMPTY, Probe, durable, z
 from tests.node.world import configs
 

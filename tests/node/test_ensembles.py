@@ -12,9 +12,9 @@ import pytest
 from onethrone.node.agent.storage import ACCEPTED, CURRENT
 from onethrone.node.protocol.core import BROADCAST
 from onethrone.node.protocol.events import Durable, Report, TimerDue
-from onethrone.node.protocol.messages import LEADING, LOOKING, OBSERVING
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
+from onethrone.node.wire.messages import LEADING, LOOKING, OBSERVING
 from tests.node.chaos import CONVERGENCE_S, Storm
 from tests.node.probe import txn, z
 from tests.node.world import SECOND, SmallWorld, established

@@ -1,7 +1,7 @@
 """Servers as processes under load that is meant to hurt: no election, and every server answers meanwhile.
 
 A server has one thread.  What a client or a learner sends in one burst must not keep it from what its peers and its
-timers need (`node/agent/turns.py`), and nobody who reads slowly may cost a follower its place (`node/agent/links.py`).
+timers need (`node/agent/round_robin.py`), and nobody who reads slowly may cost a follower its place (`node/agent/links.py`).
 """
 
 from __future__ import annotations
@@ -21,10 +21,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.node.agent.complaints import BURST, MAX_LENGTH, WINDOW_S
-from onethrone.node.agent.journal import JournalStep, digest, read, repeat
+from onethrone.node.agent.journal import JournalStep, digest, read, replay
 from onethrone.node.agent.links import MAX_CONFIG
-from onethrone.node.protocol.messages import (
+from onethrone.node.agent.rate_limited_log import BURST, MAX_LENGTH, WINDOW_S
+from onethrone.node.wire import packets
+from onethrone.node.wire.frames import V1, QuorumDecoder, encode
+from onethrone.node.wire.messages import (
     ACK,
     ACKEPOCH,
     LEADERINFO,
@@ -36,8 +38,6 @@ from onethrone.node.protocol.messages import (
     Notification,
     QuorumPacket,
 )
-from onethrone.node.wire import packets
-from onethrone.node.wire.frames import V1, QuorumDecoder, encode
 from tests.ensembles import SETTINGS, Servers
 
 THREE = dict.fromkeys(("n1", "n2", "n3"), "onethrone")
@@ -257,7 +257,7 @@ def test_a_burst_of_forwarded_requests_delays_nobody_and_shares_its_syncs(three:
     assert 0 < (three.directories[leader] / "syncs").stat().st_size < len(requests) / 3
     behind = 0
     three.kill(leader)
-    for entry, effects in repeat(read(str(three.directories[leader] / "journal.jsonl"))):
+    for entry, effects in replay(read(str(three.directories[leader] / "journal.jsonl"))):
         assert digest(effects) == entry.effects
         behind += isinstance(entry, JournalStep) and entry.behind
     assert behind > len(requests) / 2
@@ -301,7 +301,7 @@ def test_a_leader_that_is_killed_in_a_burst_comes_back_with_what_it_had_acknowle
             client.sync("/")
             assert all(client.exists(path) is not None for path in acknowledged)
         three.kill(leader)
-        for entry, effects in repeat(read(str(three.directories[leader] / "journal.jsonl"))):
+        for entry, effects in replay(read(str(three.directories[leader] / "journal.jsonl"))):
             assert digest(effects) == entry.effects
         three.start(leader)
 
@@ -346,7 +346,7 @@ def test_long_notifications_are_journaled_in_part_and_repeat(three: Servers) -> 
         three.wait_for("the last of them", lambda: f"[0,99,{0x7777}," in journal.read_text())
     assert journal.stat().st_size - before < 20 * 8 * MAX_CONFIG
     three.kill(leader)
-    for entry, effects in repeat(read(str(journal))):
+    for entry, effects in replay(read(str(journal))):
         assert digest(effects) == entry.effects
 
 

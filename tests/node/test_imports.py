@@ -50,12 +50,10 @@ def test_the_core_imports_nothing_that_does_input_or_output() -> None:
 
 def test_leader_and_learner_know_nothing_of_each_other() -> None:
     leading = {
-        "onethrone.node.protocol.leadership",
-        "onethrone.node.protocol.broadcast",
-        "onethrone.node.protocol.leading",
+        "onethrone.node.protocol.leader",
     }
-    assert not leading & set(imported("onethrone.node.protocol.following"))
-    assert all("onethrone.node.protocol.following" not in set(imported(module)) for module in leading)
+    assert not leading & set(imported("onethrone.node.protocol.learner"))
+    assert all("onethrone.node.protocol.learner" not in set(imported(module)) for module in leading)
 
 
 def test_no_two_classes_of_node_have_the_same_name() -> None:

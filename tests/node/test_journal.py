@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.nemesis.injector import abilities
-from onethrone.node.agent.journal import Entry, Journal, JournalError, JournalStep, Start, digest, read, repeat
+from onethrone.node.agent.journal import Entry, Journal, JournalError, JournalStep, Start, digest, read, replay
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk
 from onethrone.node.config import OBSERVER, Config, Member
 from onethrone.node.protocol import events
@@ -34,7 +34,8 @@ from onethrone.node.protocol.events import (
     StoreSnapshot,
     TimerDue,
 )
-from onethrone.node.protocol.messages import (
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire.messages import (
     ELECTION,
     PING,
     InitialMessage,
@@ -43,7 +44,6 @@ from onethrone.node.protocol.messages import (
     SnapshotStream,
     Txn,
 )
-from onethrone.node.protocol.server import Server
 from onethrone.node.wire.packets import CreateRequest, encode_create_request
 
 EMPTY = Durable(0, 0, 0, b"", ())
@@ -110,7 +110,7 @@ class Life:
 def same(path: Path) -> tuple[int, int]:
     """Repeats the journal; the numbers of its starts and of its steps."""
     starts = steps = 0
-    for entry, effects in repeat(read(str(path))):
+    for entry, effects in replay(read(str(path))):
         assert digest(effects) == entry.effects
         starts += isinstance(entry, Start)
         steps += isinstance(entry, JournalStep)

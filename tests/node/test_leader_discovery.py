@@ -8,8 +8,9 @@ import pytest
 
 from onethrone.node.protocol.core import MAX_EPOCH
 from onethrone.node.protocol.events import StoreEpoch
-from onethrone.node.protocol.leadership import MAX_EPOCH_JUMP
-from onethrone.node.protocol.messages import (
+from onethrone.node.protocol.leader import MAX_EPOCH_JUMP
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     ACK,
     ACKEPOCH,
     DIFF,
@@ -23,7 +24,6 @@ from onethrone.node.protocol.messages import (
     PING,
     QUORUM,
 )
-from onethrone.node.wire import packets
 from tests.node.leading import elected, serving, types
 from tests.node.probe import Probe, durable, shape, z
 

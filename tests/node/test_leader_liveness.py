@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from onethrone.node.protocol.events import Received, TimerDue
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire.messages import (
     ACK,
     LEADERINFO,
     LEADING,

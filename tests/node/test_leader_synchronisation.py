@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from onethrone.node.protocol.events import Durable, Send
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -21,7 +22,6 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from onethrone.node.wire import packets
 from tests.node.leading import create, elected, serving, types
 from tests.node.probe import durable, txn, z
 

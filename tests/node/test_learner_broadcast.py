@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from onethrone.node.protocol import following as following_module
+from onethrone.node.protocol import learner as following_module
 from onethrone.node.protocol.events import (
     AppendTxns,
     ClientRequest,
@@ -14,7 +14,9 @@ from onethrone.node.protocol.events import (
     Reply,
     StoreSnapshot,
 )
-from onethrone.node.protocol.messages import (
+from onethrone.node.protocol.server import Server
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -32,8 +34,6 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     Txn,
 )
-from onethrone.node.protocol.server import Server
-from onethrone.node.wire import packets
 from tests.node.following import following, leader_dials, propose, serving
 from tests.node.probe import Probe, shape, txn, z
 from tests.node.world import configs

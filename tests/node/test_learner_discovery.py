@@ -8,7 +8,8 @@ from onethrone.node.protocol.events import (
     Lost,
     StoreEpoch,
 )
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     ACKEPOCH,
     DIFF,
     FOLLOWERINFO,
@@ -19,7 +20,6 @@ from onethrone.node.protocol.messages import (
     PROPOSAL,
     UPTODATE,
 )
-from onethrone.node.wire import packets
 from tests.node.following import following, following_undialled, leader_dials
 from tests.node.probe import Probe, durable, shape, z
 

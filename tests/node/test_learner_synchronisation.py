@@ -13,7 +13,8 @@ from onethrone.node.protocol.events import (
     StoreSnapshot,
     TruncateLog,
 )
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     ACK,
     COMMIT,
     DIFF,
@@ -26,7 +27,6 @@ from onethrone.node.protocol.messages import (
     UPTODATE,
     SnapshotStream,
 )
-from onethrone.node.wire import packets
 from tests.node.following import propose, serving, synchronizing
 from tests.node.probe import durable, shape, txn, z
 

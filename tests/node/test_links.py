@@ -13,7 +13,8 @@ import pytest
 from onethrone.node.agent.links import MAX_ACCEPTED, MAX_CONFIG, MAX_UNSENT, SLOW_FROM, Links
 from onethrone.node.config import Config, Member
 from onethrone.node.protocol.events import Accepted, Connected, Dial, Event, HangUp, Lost, Received, Send
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire.frames import V1, encode
+from onethrone.node.wire.messages import (
     ACKEPOCH,
     ELECTION,
     OBSERVERINFO,
@@ -25,7 +26,6 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from onethrone.node.wire.frames import V1, encode
 from onethrone.node.wire.packets import PROTOCOL_VERSION, LearnerInfo, encode_learner_info, encode_snapshot
 from tests.addresses import network
 

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.node.protocol.messages import Txn
 from onethrone.node.wire import jute, packets
 from onethrone.node.wire.jute import Reader, WireError
+from onethrone.node.wire.messages import Txn
 from onethrone.node.wire.packets import CreateRequest, CreateTxn, LearnerInfo, Stat
 
 INT64 = st.integers(-(2**63), 2**63 - 1)

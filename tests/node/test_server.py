@@ -6,7 +6,9 @@ import copy
 
 from onethrone.node.protocol.connections import Peer
 from onethrone.node.protocol.events import Connected, Dial, Log, Lost, Received
-from onethrone.node.protocol.messages import (
+from onethrone.node.protocol.server import Server
+from onethrone.node.protocol.votes import Vote
+from onethrone.node.wire.messages import (
     ACK,
     ELECTION,
     LOOKING,
@@ -16,8 +18,6 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from onethrone.node.protocol.server import Server
-from onethrone.node.protocol.votes import Vote
 from tests.node.leading import create, elected, serving
 from tests.node.probe import EMPTY, Probe, z
 

@@ -11,9 +11,9 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.node.config import Config
 from onethrone.node.protocol import states
 from onethrone.node.protocol.events import Durable, Report
-from onethrone.node.protocol.messages import LOOKING
 from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.states import STATES, TRANSITIONS, ServerState
+from onethrone.node.wire.messages import LOOKING
 
 SEEDS_MAX = 60
 KNOWN = {(t.before, t.after): t.rule for t in TRANSITIONS}

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 import onethrone.node.agent.storage
 from onethrone.node.agent.storage import Disk, Storage, StorageEffect, StorageError
 from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
-from onethrone.node.protocol.messages import Txn
+from onethrone.node.wire.messages import Txn
 from onethrone.node.wire.packets import encode_snapshot
 
 EMPTY = Durable(0, 0, 0, b"", ())

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import product
 
-from onethrone.node.protocol.messages import FOLLOWING, LEADING, LOOKING
 from onethrone.node.protocol.votes import Ballot, Vote, beats, same_vote, votes_evidence
+from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING
 from tests.node.probe import z
 
 VOTES = [

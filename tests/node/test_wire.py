@@ -8,7 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.frames import V1, V2, ElectionDecoder, QuorumDecoder, WireError, encode
+from onethrone.node.wire.messages import (
     NEWLEADER,
     PING,
     SNAP,
@@ -18,8 +20,6 @@ from onethrone.node.protocol.messages import (
     QuorumPacket,
     SnapshotStream,
 )
-from onethrone.node.wire import packets
-from onethrone.node.wire.frames import V1, V2, ElectionDecoder, QuorumDecoder, WireError, encode
 
 CONFIG = (
     "server.1=127.0.0.1:22888:23888:participant\n"

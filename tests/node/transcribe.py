@@ -30,7 +30,8 @@ from typing import Any
 
 from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import ClientRequest, Connected, Dial, Effect, Event, Lost, Received
-from onethrone.node.protocol.messages import (
+from onethrone.node.wire import packets
+from onethrone.node.wire.messages import (
     ACKEPOCH,
     LEADERINFO,
     NEWLEADER,
@@ -39,7 +40,6 @@ from onethrone.node.protocol.messages import (
     STATE_NAMES,
     SnapshotStream,
 )
-from onethrone.node.wire import packets
 from tests.node.probe import Probe, durable, txn, z
 
 TYPES = {name: number for number, name in PACKET_NAMES.items()}
@@ -51,21 +51,21 @@ class WrittenProbe(Probe):
     """A probe that writes down each of its steps."""
 
     lines: list[str]
-    names: describe.Names
+    names: describe.PeerNames
     last = 0
     times = 1
     """Where the last step is written, and how often it was made."""
 
     def begin(self, effects: list[Effect], lines: list[str]) -> None:
         """The start has been made already; the steps after it are written to `lines`."""
-        self.lines, self.names = lines, describe.Names(self.server)
+        self.lines, self.names = lines, describe.PeerNames(self.server)
         self.write("the server starts", effects)
 
     def step(self, event: Event) -> list[Effect]:
-        self.names.learn()
+        self.names.refresh()
         told = describe.event(event, self.names)
         effects = super().step(event)
-        self.names.learn()
+        self.names.refresh()
         self.write(told, effects)
         return effects
 

@@ -48,9 +48,9 @@ from onethrone.node.protocol.events import (
     SetTimer,
     TimerDue,
 )
-from onethrone.node.protocol.messages import FOLLOWING, LEADING, OBSERVING
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
+from onethrone.node.wire.messages import FOLLOWING, LEADING, OBSERVING
 from tests.node.promises import Broken, Promises
 
 SECOND = 1000 * MS
@@ -151,7 +151,7 @@ class SmallWorld:
 
     def describe(self) -> str:
         return "; ".join(
-            f"{sid}: down" if server is None else f"{sid}: {server.role}/{server.phase} {server.stated_vote()}"
+            f"{sid}: down" if server is None else f"{sid}: {server.role}/{server.phase} {server.reported_vote()}"
             for sid, server in ((sid, host.server) for sid, host in self.hosts.items())
         )
 

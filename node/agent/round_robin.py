@@ -28,7 +28,7 @@ class Source(Protocol):
         """Does one piece of work; whether there is more that can be done now."""
 
 
-class Turns:
+class RoundRobin:
     """A rotation of sources.  `began` and `ended` are called around each turn."""
 
     def __init__(self, began: Callable[[], None] = lambda: None, ended: Callable[[], None] = lambda: None) -> None:

@@ -21,7 +21,7 @@ MAX_LENGTH = 500
 _NAMES = {"WARN": "warnings", "ERROR": "errors"}
 
 
-class Complaints:
+class RateLimitedLog:
     """`log(level, text)` with the budget above; `clock` gives seconds."""
 
     def __init__(self, log: Callable[[str, str], None], clock: Callable[[], float] = time.monotonic) -> None:

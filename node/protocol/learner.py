@@ -42,7 +42,10 @@ from onethrone.node.protocol.events import (
     HangUp,
     Send,
 )
-from onethrone.node.protocol.messages import (
+from onethrone.node.protocol.transactions import PendingRequest, TransactionLayer
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.messages import (
     ACK,
     ACKEPOCH,
     COMMIT,
@@ -66,9 +69,6 @@ from onethrone.node.protocol.messages import (
     SnapshotStream,
     Txn,
 )
-from onethrone.node.protocol.transactions import Transactions, Waiting
-from onethrone.node.wire import packets
-from onethrone.node.wire.jute import WireError
 
 RETRY_FIRST_MS, RETRY_LONGEST_MS = 5, 100
 CONNECT_BUDGET_MS = 1000
@@ -78,7 +78,7 @@ MAX_WAITING_REQUESTS = 1000
 
 
 @dataclass
-class Learning:
+class LearnerState:
     """What a learner knows of its leader while it follows.  `epoch` is None until LEADERINFO.  Times in ns."""
 
     leader: int
@@ -86,7 +86,7 @@ class Learning:
     conn: Optional[int] = None
     connected: bool = False
     retry_ms: int = RETRY_FIRST_MS
-    heard_at: int = 0
+    last_received_at: int = 0
     read_limit: int = 0
     epoch: Optional[int] = None
     sync: str = ""
@@ -101,7 +101,7 @@ class Learning:
     synced: bool = False
     commit_to: int = 0
     """The highest zxid known to be committed."""
-    waiting: List[Waiting] = field(default_factory=list)
+    waiting: List[PendingRequest] = field(default_factory=list)
     """Client requests that were forwarded: (session, cxid, type), in order."""
     sessions: Dict[int, int] = field(default_factory=dict)
     """Sessions of our clients, and their timeouts in ms: a real leader ends what no PING reply names."""
@@ -111,10 +111,10 @@ class LeaderMisbehaved(Exception):
     """A packet that cannot come here."""
 
 
-class Learner(Transactions):
+class LearnerLayer(TransactionLayer):
     def __init__(self, config: Config, durable: Durable) -> None:
         super().__init__(config, durable)
-        self.learning: Optional[Learning] = None
+        self.learning: Optional[LearnerState] = None
 
     # ---- connecting (section 5.2) ----------------------------------------------------------------------------------
 
@@ -125,27 +125,27 @@ class Learner(Transactions):
             self.look_for_leader("the elected leader %d is not in the configuration" % leader)
             return
         budget = min(self.init_limit, max(CONNECT_BUDGET_MS * MS, self.tick))
-        self.learning = Learning(leader, self.now + budget)
+        self.learning = LearnerState(leader, self.now + budget)
         self.dial_leader(self.learning)
 
-    def dial_leader(self, learning: Learning) -> None:
+    def dial_leader(self, learning: LearnerState) -> None:
         member = self.config.member(learning.leader)
         assert member is not None
         timeout_ms = max(1, (learning.give_up_at - self.now) // MS)
         learning.conn = self.new_conn()
         self.out.append(Dial(learning.conn, QUORUM, member.sid, member.quorum_address, timeout_ms))
 
-    def on_leader_connected(self, learning: Learning) -> None:
+    def on_leader_connected(self, learning: LearnerState) -> None:
         assert learning.conn is not None
         learning.connected = True
-        learning.heard_at = self.now
+        learning.last_received_at = self.now
         learning.read_limit = self.init_limit
         self.set_timer("leader-silent", self.now + learning.read_limit)
         info = packets.LearnerInfo(self.sid, packets.PROTOCOL_VERSION, 0)
         kind = OBSERVERINFO if self.role == OBSERVING else FOLLOWERINFO
-        self.tell_leader(kind, zxid_of(self.accepted_epoch, 0), packets.encode_learner_info(info))
+        self.send_to_leader(kind, zxid_of(self.accepted_epoch, 0), packets.encode_learner_info(info))
 
-    def on_leader_lost(self, learning: Learning, reason: str) -> None:
+    def on_leader_lost(self, learning: LearnerState, reason: str) -> None:
         if learning.connected:
             learning.conn = None
             self.stop_following("lost the leader: %s" % reason)
@@ -169,7 +169,7 @@ class Learner(Transactions):
         learning = self.learning
         if learning is None or not learning.connected:
             return
-        due = learning.heard_at + learning.read_limit
+        due = learning.last_received_at + learning.read_limit
         if due > self.now:
             self.set_timer("leader-silent", due)
             return
@@ -186,19 +186,19 @@ class Learner(Transactions):
             self.set_timer(timer, None)
         self.look_for_leader(reason)
 
-    def tell_leader(self, kind: int, zxid: int, data: Optional[bytes] = None) -> None:
+    def send_to_leader(self, kind: int, zxid: int, data: Optional[bytes] = None) -> None:
         assert self.learning is not None
         assert self.learning.conn is not None
         self.out.append(Send(self.learning.conn, QuorumPacket(kind, zxid, data)))
 
     # ---- packets ---------------------------------------------------------------------------------------------------
 
-    def on_leader_packet(self, learning: Learning, packet: QuorumPacket) -> None:
-        learning.heard_at = self.now
+    def on_leader_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        learning.last_received_at = self.now
         kind = packet.type
         if kind == PING:
             # Null data would kill the handler of a real leader (section 5.8).
-            self.tell_leader(PING, packet.zxid, packets.encode_ping_sessions(learning.sessions))
+            self.send_to_leader(PING, packet.zxid, packets.encode_ping_sessions(learning.sessions))
             return
         try:
             if self.phase == BROADCAST:
@@ -216,7 +216,7 @@ class Learner(Transactions):
 
     # ---- discovery (section 5.3) -----------------------------------------------------------------------------------
 
-    def on_leader_info(self, learning: Learning, epoch: int) -> None:
+    def on_leader_info(self, learning: LearnerState, epoch: int) -> None:
         if epoch > MAX_EPOCH:
             raise LeaderMisbehaved("LEADERINFO of epoch %d, above the last one, %d" % (epoch, MAX_EPOCH))
         if not self.may_promise(epoch):
@@ -229,7 +229,7 @@ class Learner(Transactions):
         learning.epoch = epoch
         self.phase = SYNCHRONIZATION
         self.report("accepted epoch %d of server %d" % (epoch, learning.leader))
-        self.tell_leader(ACKEPOCH, self.database.last_zxid, packets.encode_int32(answer))
+        self.send_to_leader(ACKEPOCH, self.database.last_zxid, packets.encode_int32(answer))
 
     def may_promise(self, epoch: int) -> bool:
         """Nothing below what was promised once."""
@@ -245,7 +245,7 @@ class Learner(Transactions):
 
     # ---- synchronisation (section 5.6) -----------------------------------------------------------------------------
 
-    def on_sync_packet(self, learning: Learning, packet: QuorumPacket) -> None:
+    def on_sync_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
         kind = packet.type
         if not learning.sync:
             if kind not in (DIFF, TRUNC, SNAP):
@@ -304,8 +304,8 @@ class Learner(Transactions):
         self.reached("truncation")
         return point
 
-    def on_snapshot(self, learning: Learning, snapshot: SnapshotStream) -> None:
-        learning.heard_at = self.now
+    def on_snapshot(self, learning: LearnerState, snapshot: SnapshotStream) -> None:
+        learning.last_received_at = self.now
         if learning.sync != "SNAP" or learning.stream is not None:
             self.stop_following("a snapshot without SNAP")
             return
@@ -317,7 +317,7 @@ class Learner(Transactions):
         self.reached("snapshot-sync")
         learning.stream = snapshot.stream
 
-    def on_new_leader(self, learning: Learning, zxid: int) -> None:
+    def on_new_leader(self, learning: LearnerState, zxid: int) -> None:
         """Make the leader's history and epoch durable, then acknowledge (ZOOKEEPER-1282, 3911, 4785)."""
         self.adopt_history(learning)
         if epoch_of(zxid) != self.current_epoch:
@@ -326,9 +326,9 @@ class Learner(Transactions):
         learning.read_limit = self.sync_limit
         self.set_timer("leader-silent", self.now + learning.read_limit)
         self.report("synchronised with server %d by %s" % (learning.leader, learning.sync))
-        self.tell_leader(ACK, zxid)
+        self.send_to_leader(ACK, zxid)
 
-    def adopt_history(self, learning: Learning) -> None:
+    def adopt_history(self, learning: LearnerState) -> None:
         sent = learning.proposals
         if learning.stream is not None:
             self.replace(learning.sync_zxid, learning.stream, learning.nodes, tuple(sent))
@@ -341,19 +341,19 @@ class Learner(Transactions):
             if same < len(ours):
                 self.reached("history-differs")
                 point = ours[same - 1].zxid if same else learning.sync_zxid
-                self.cut_back(point)
+                self.truncate(point)
             self.append(tuple(sent[same:]))
         learning.unacked = [txn.zxid for txn in sent if txn.zxid > learning.commit_to]
         learning.proposals = []
 
-    def on_up_to_date(self, learning: Learning) -> None:
+    def on_up_to_date(self, learning: LearnerState) -> None:
         assert learning.epoch is not None
         self.phase = BROADCAST
         self.update_election_vote(learning.epoch)
         self.report("serving in epoch %d of server %d" % (learning.epoch, learning.leader))
-        self.tell_leader(ACK, zxid_of(learning.epoch, 0))
+        self.send_to_leader(ACK, zxid_of(learning.epoch, 0))
         for zxid in learning.unacked:
-            self.tell_leader(ACK, zxid)
+            self.send_to_leader(ACK, zxid)
         learning.unacked = []
         for txn in learning.proposals:
             self.on_proposal(txn)
@@ -362,7 +362,7 @@ class Learner(Transactions):
 
     # ---- broadcast (section 5.7) -----------------------------------------------------------------------------------
 
-    def on_broadcast_packet(self, learning: Learning, packet: QuorumPacket) -> None:
+    def on_broadcast_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
         kind = packet.type
         if kind == PROPOSAL:
             txn = packets.decode_txn(packet.data)
@@ -393,15 +393,15 @@ class Learner(Transactions):
 
     def acknowledge(self, zxid: int) -> None:
         if self.role != OBSERVING:
-            self.tell_leader(ACK, zxid)
+            self.send_to_leader(ACK, zxid)
 
-    def on_commit(self, learning: Learning, zxid: int) -> None:
+    def on_commit(self, learning: LearnerState, zxid: int) -> None:
         if zxid > self.database.last_zxid:
             # ZooKeeper ends its process here (exit 12); the history is whole, so a new synchronisation will do.
             raise LeaderMisbehaved("COMMIT of 0x%x, which was never proposed to us" % zxid)
         self.commit(learning, zxid)
 
-    def commit(self, learning: Learning, zxid: int) -> None:
+    def commit(self, learning: LearnerState, zxid: int) -> None:
         """Apply up to `zxid`, and answer our clients."""
         learning.commit_to = max(learning.commit_to, zxid)
         self.apply(learning.commit_to, learning.waiting)
@@ -409,7 +409,7 @@ class Learner(Transactions):
 
     # ---- our clients -----------------------------------------------------------------------------------------------
 
-    def forward(self, learning: Learning, request: ClientRequest) -> None:
+    def forward(self, learning: LearnerState, request: ClientRequest) -> None:
         """Hand a client's request to the leader; the transaction that comes back answers it."""
         if len(learning.waiting) >= MAX_WAITING_REQUESTS:
             self.fail(request, packets.CONNECTION_LOSS)
@@ -420,9 +420,9 @@ class Learner(Transactions):
             learning.sessions.pop(request.session, None)
         learning.waiting.append((request.session, request.cxid, request.type))
         data = packets.encode_request(request.session, request.cxid, request.type, request.payload)
-        self.tell_leader(REQUEST, -1, data)
+        self.send_to_leader(REQUEST, -1, data)
 
-    def on_synced(self, learning: Learning) -> None:
+    def on_synced(self, learning: LearnerState) -> None:
         """SYNC answers the oldest sync that we forwarded: everything committed before it has reached us."""
         for at, (session, cxid, kind) in enumerate(learning.waiting):
             if kind == packets.SYNC_OP:

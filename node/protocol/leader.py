@@ -1,0 +1,704 @@
+"""From an election that was won to an established leader: the new epoch and the promises for it (protocol section 5.3).
+
+The model.  A server that won an election is a *prospective* leader: another one may have won it too.
+
+1.  Learners report which epoch they have accepted.  When they and we ourselves are a quorum, the new epoch is one above
+    all of theirs and ours.  It is on our disk before anybody is told.
+2.  They promise it, and report how good their history is (current epoch, last zxid).  A learner whose history is better
+    than ours is sent away.
+3.  When those who promised, and we, are a quorum, we are the *established* leader of the epoch.  Any other server that
+    tries for it needs one that has promised already, and each server promises an epoch once.
+4.  An accepted epoch counts up to `MAX_EPOCH_JUMP` above ours.  No ensemble tries more epochs in vain and then elects
+    us; a greater one is refused, and nobody steps down for it.  ZooKeeper believes any number, and one packet can lead
+    it to an epoch in which no server can follow.  A smaller jump does cause an election (`is_shut_out`).
+5.  A voter counts once, whatever connections it has, and only members of the quorum count.
+6.  Each wait for a quorum ends after initLimit.  Then, or when the quorum cannot come about any more, we give up.
+
+Example, servers 1 and 3 of three, 3 elected, both at epoch 4:
+
+    FOLLOWERINFO(4)  ->  [StoreEpoch("acceptedEpoch", 5), Report, Send(LEADERINFO(5))]
+    ACKEPOCH(4, z)   ->  [StoreEpoch("currentEpoch", 5), Report(established), ...]
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Dict, List, Optional, Set, Tuple
+
+from onethrone.node.config import Config
+from onethrone.node.protocol.core import (
+    BROADCAST,
+    DISCOVERY,
+    MAX_EPOCH,
+    MS,
+    SYNCHRONIZATION,
+    epoch_of,
+    is_epoch_start,
+    zxid_of,
+)
+from onethrone.node.protocol.events import ClientRequest, Durable, HangUp, Send
+from onethrone.node.protocol.transactions import TransactionLayer
+from onethrone.node.wire import packets
+from onethrone.node.wire.jute import WireError
+from onethrone.node.wire.messages import (
+    ACK,
+    ACKEPOCH,
+    COMMIT,
+    DIFF,
+    FOLLOWERINFO,
+    INFORM,
+    LEADERINFO,
+    LEADING,
+    NEWLEADER,
+    PACKET_NAMES,
+    PING,
+    PROPOSAL,
+    REQUEST,
+    REVALIDATE,
+    SNAP,
+    SYNC,
+    TRUNC,
+    UPTODATE,
+    QuorumPacket,
+    SnapshotStream,
+    Txn,
+)
+
+DISLOYAL_MS = 500
+"""A voter that is still LOOKING after this time (or a tick, if that is longer) does not follow us any more."""
+MAX_LEARNERS = 256
+"""Above this many learners, refuse servers that are not in the configuration."""
+MAX_EPOCH_JUMP = 1 << 16
+
+# What we wait for from a learner.
+ACKEPOCH_DUE, QUORUM_DUE, NEWLEADER_ACK_DUE, SYNCED = "ACKEPOCH", "quorum of ACKEPOCH", "ACK of NEWLEADER", "synced"
+
+
+@dataclass
+class LearnerHandler:
+    """One learner's connection (LearnerHandler).  `waits_for` is the packet that must come next."""
+
+    sid: int
+    follower: bool
+    """It came with FOLLOWERINFO: it gets PROPOSAL and COMMIT.  Otherwise INFORM."""
+    last_received_at: int
+    waits_for: str = ACKEPOCH_DUE
+    zxid: int = 0
+    """Its last zxid, from its ACKEPOCH."""
+    forwarding: bool = False
+    up_to_date: bool = False
+    held: List[QuorumPacket] = field(default_factory=list)
+    """COMMITs and INFORMs that wait for its UPTODATE (trap 8)."""
+    unacked: Dict[int, int] = field(default_factory=dict)
+    """Proposals that it has not acknowledged: zxid to the time when they were sent."""
+
+
+@dataclass
+class Outstanding:
+    txn: Txn
+    acks: Set[int]
+
+
+@dataclass
+class LeaderState:
+    """One attempt to lead.  `epoch` is -1 until a quorum was heard of.  Times in ns."""
+
+    started_at: int
+    deadline: int
+    own: Tuple[int, int]
+    """Our current epoch and last zxid when we were elected."""
+    epoch: int = -1
+    proposed: bool = False
+    """The epoch is fixed."""
+    electors: Set[int] = field(default_factory=set)
+    epoch_acks: Dict[int, Tuple[int, int]] = field(default_factory=dict)
+    minus_one: Set[int] = field(default_factory=set)
+    """Voters that had accepted this epoch before, and cannot promise it again."""
+    newleader_acks: Set[int] = field(default_factory=set)
+    looking: Set[int] = field(default_factory=set)
+    """Voters that were LOOKING long after they elected us."""
+    handlers: Dict[int, LearnerHandler] = field(default_factory=dict)
+    half_ticks: int = 0
+    last_proposed: int = 0
+    committed: int = 0
+    outstanding: Dict[int, Outstanding] = field(default_factory=dict)
+    """In zxid order."""
+    syncs: List[Tuple[int, int, int, int]] = field(default_factory=list)
+    """sync requests: (zxid to be committed first, connection or 0 for our own client, session, cxid)."""
+    waiting: List[Tuple[int, int, int]] = field(default_factory=list)
+    """Requests of our own clients: (session, cxid, type)."""
+    created: Set[str] = field(default_factory=set)
+    """Paths whose creation is outstanding."""
+
+
+class ProspectiveLeader(TransactionLayer):
+    def __init__(self, config: Config, durable: Durable) -> None:
+        super().__init__(config, durable)
+        self.leading: Optional[LeaderState] = None
+        self.highest_accepted = 0
+        """An epoch that a member had accepted when it could not follow us: the next one of ours is above it."""
+
+    # ---- what the layers above do --------------------------------------------------------------------------------
+
+    def synchronize(self, leading: LeaderState, conn: int, handler: LearnerHandler) -> None:
+        """Send what makes the learner's history ours."""
+        raise NotImplementedError
+
+    def begin_service(self, leading: LeaderState) -> None:
+        """A quorum holds our history."""
+        raise NotImplementedError
+
+    # ---- learners ----------------------------------------------------------------------------------------------
+
+    def on_learner_lost(self, leading: LeaderState, conn: int, reason: str) -> None:
+        handler = leading.handlers.pop(conn)
+        self.log("WARN", "GOODBYE server %d: %s" % (handler.sid, reason))
+
+    def close(self, leading: LeaderState, conn: int, reason: str) -> None:
+        if conn not in leading.handlers:
+            return
+        self.out.append(HangUp(conn))
+        self.on_learner_lost(leading, conn, reason)
+
+    def send(self, conn: int, kind: int, zxid: int, data: Optional[bytes] = None) -> None:
+        self.out.append(Send(conn, QuorumPacket(kind, zxid, data)))
+
+    # ---- discovery: the epoch (section 5.3) ------------------------------------------------------------------------
+
+    def lead(self) -> None:
+        own = (self.current_epoch, self.database.last_zxid)
+        leading = self.leading = LeaderState(self.now, self.now + self.init_limit, own)
+        self.set_timer("leader", self.now + self.tick // 2)
+        self.on_accepted_epoch(leading, self.sid, max(self.accepted_epoch, self.highest_accepted))
+        self.admit_waiting_learners(leading)
+
+    def admit_waiting_learners(self, leading: LeaderState) -> None:
+        # Any of them may end the leadership.  Inside `lead`, mypyc would assume that `self.leading` is still set.
+        for conn, pending in list(self.pending.items()):
+            if pending.held is not None and self.leading is leading:
+                self.on_learner(leading, conn, pending.held)
+
+    def on_learner(self, leading: LeaderState, conn: int, packet: QuorumPacket) -> None:
+        """FOLLOWERINFO or OBSERVERINFO, the first packet on an accepted quorum connection."""
+        try:
+            info = packets.decode_learner_info(packet.data)
+        except WireError as error:
+            self.refuse(conn, str(error))
+            return
+        accepted = epoch_of(packet.zxid)
+        if info.protocol_version < packets.PROTOCOL_VERSION:
+            self.refuse(conn, "protocol version 0x%x of server %d is before 3.4" % (info.protocol_version, info.sid))
+        elif info.sid == self.sid:
+            self.refuse(conn, "a learner has our own server id %d" % info.sid)
+        elif info.config_version > 0:
+            self.refuse(conn, "Follower is ahead of the leader (has a later activated configuration)")
+        elif self.config.member(info.sid) is None and len(leading.handlers) >= MAX_LEARNERS:
+            self.refuse(conn, "too many learners that are not in the configuration")
+        elif not -1 <= accepted < MAX_EPOCH:
+            self.refuse(conn, "accepted epoch %d of server %d leaves no room for another" % (accepted, info.sid))
+        elif accepted > max(self.accepted_epoch, self.highest_accepted) + MAX_EPOCH_JUMP:
+            self.reached("epoch-jump-refused")
+            self.refuse(
+                conn,
+                "accepted epoch %d of server %d is more than %d above ours, %d"
+                % (accepted, info.sid, MAX_EPOCH_JUMP, self.accepted_epoch),
+            )
+        else:
+            del self.pending[conn]
+            self.handle(leading, conn, LearnerHandler(info.sid, packet.type == FOLLOWERINFO, self.now), accepted)
+
+    def handle(self, leading: LeaderState, conn: int, handler: LearnerHandler, accepted: int) -> None:
+        for older in [c for c, h in leading.handlers.items() if h.sid == handler.sid]:
+            self.reached("learner-came-again")
+            self.close(leading, older, "server %d came again" % handler.sid)
+        leading.handlers[conn] = handler
+        leading.looking.discard(handler.sid)
+        if not leading.proposed:
+            self.on_accepted_epoch(leading, handler.sid, accepted)
+        elif self.is_shut_out(leading, handler.sid, accepted):
+            self.reached("epoch-too-low-for-a-member")
+            self.highest_accepted = accepted
+            self.stop_leading(
+                "server %d has accepted epoch %d, and cannot follow us in epoch %d"
+                % (handler.sid, accepted, leading.epoch)
+            )
+        else:
+            self.send_leader_info(leading, conn)
+
+    def is_shut_out(self, leading: LeaderState, sid: int, accepted: int) -> bool:
+        """Has a member accepted an epoch above ours, of an attempt to lead that came to nothing?
+
+        It would refuse our epoch for as long as we lead.  ZooKeeper leaves it out in the cold; we elect again, once,
+        and the next epoch is above all that anybody has accepted.
+        """
+        return accepted > leading.epoch and self.config.member(sid) is not None
+
+    def on_accepted_epoch(self, leading: LeaderState, sid: int, accepted: int) -> None:
+        """getEpochToPropose: one above whatever anybody has accepted; fixed when a quorum, and we, have told."""
+        if self.config.member(sid) is not None and accepted >= leading.epoch:
+            leading.epoch = self.epoch_above(accepted)
+        if sid in self.voters:
+            leading.electors.add(sid)
+        if self.is_complete(leading.electors):
+            self.propose_epoch(leading)
+
+    def epoch_above(self, accepted: int) -> int:
+        """Above, not equal (ZOOKEEPER-1343)."""
+        return accepted + 1
+
+    def is_complete(self, sids: Set[int]) -> bool:
+        """Both waits of discovery need a quorum with ourselves in it (ZOOKEEPER-1270)."""
+        return self.sid in sids and self.is_quorum(sids)
+
+    def propose_epoch(self, leading: LeaderState) -> None:
+        """On our disk before anybody is told (ZOOKEEPER-1291)."""
+        if leading.epoch > MAX_EPOCH:
+            self.stop_leading("epoch %d would be above the last one, %d" % (leading.epoch, MAX_EPOCH))
+            return
+        leading.proposed = True
+        leading.deadline = self.now + self.init_limit
+        self.store_accepted_epoch(leading.epoch)
+        self.granted = {"epoch": leading.epoch, "to": self.sid}
+        self.report("a quorum told its accepted epochs; proposing %d" % leading.epoch)
+        for conn in leading.handlers:
+            self.send_leader_info(leading, conn)
+        self.on_epoch_ack(leading, self.sid, *leading.own)
+
+    def send_leader_info(self, leading: LeaderState, conn: int) -> None:
+        data = packets.encode_int32(packets.PROTOCOL_VERSION)
+        self.out.append(Send(conn, QuorumPacket(LEADERINFO, zxid_of(leading.epoch, 0), data)))
+
+    # ---- discovery: the promises -----------------------------------------------------------------------------------
+
+    def on_ack_epoch(self, leading: LeaderState, conn: int, handler: LearnerHandler, packet: QuorumPacket) -> None:
+        if packet.type != ACKEPOCH:
+            self.close(leading, conn, "%s is not ACKEPOCH" % PACKET_NAMES.get(packet.type, packet.type))
+            return
+        epoch = packets.decode_int32(packet.data)
+        established = self.phase != DISCOVERY
+        if not established and epoch != -1 and self.is_ahead(leading, epoch, packet.zxid):
+            self.reached("follower-ahead")
+            self.close(leading, conn, "Follower is ahead of the leader, leader summary: %d, 0x%x" % leading.own)
+            return
+        handler.zxid = packet.zxid
+        handler.waits_for = QUORUM_DUE
+        if established:
+            self.synchronize(leading, conn, handler)
+        elif epoch == -1:
+            self.on_minus_one(leading, handler)
+        else:
+            self.on_epoch_ack(leading, handler.sid, epoch, packet.zxid)
+
+    def is_ahead(self, leading: LeaderState, epoch: int, zxid: int) -> bool:
+        """Is a learner's history better than ours (StateSummary.isMoreRecentThan)?"""
+        return (epoch, zxid) > leading.own
+
+    def on_minus_one(self, leading: LeaderState, handler: LearnerHandler) -> None:
+        """It promised this epoch on a connection that was lost, and must not promise it twice.
+
+        ZooKeeper waits for others until initLimit ends.  If those who are here would be a quorum but for such servers,
+        we give up at once: everybody will promise the next epoch.
+        """
+        if handler.sid not in self.voters or handler.sid in leading.epoch_acks:  # that promise was heard, and counts
+            return
+        leading.minus_one.add(handler.sid)
+        here = {self.sid} | {h.sid for h in leading.handlers.values()}
+        if self.is_quorum(here) and not self.is_quorum(here - leading.minus_one):
+            self.reached("epoch-burnt")
+            self.stop_leading("epoch %d was promised before, by servers that we need" % leading.epoch)
+
+    def on_epoch_ack(self, leading: LeaderState, sid: int, epoch: int, zxid: int) -> None:
+        """waitForEpochAck."""
+        if sid in self.voters and zxid != -1:
+            leading.epoch_acks[sid] = (epoch, zxid)
+        if self.is_complete(set(leading.epoch_acks)):
+            self.establish(leading)
+
+    def establish(self, leading: LeaderState) -> None:
+        self.store_current_epoch(leading.epoch)
+        self.phase = SYNCHRONIZATION
+        leading.deadline = self.now + self.init_limit
+        leading.newleader_acks.add(self.sid)
+        leading.committed = self.database.last_zxid
+        leading.last_proposed = max(leading.committed, zxid_of(leading.epoch, 0))
+        evidence = {
+            "votes": sorted(leading.epoch_acks),
+            "epoch_acks": {str(sid): list(ack) for sid, ack in sorted(leading.epoch_acks.items())},
+            "own": list(leading.own),
+            "electors": sorted(leading.electors),
+        }
+        self.report("a quorum promised epoch %d" % leading.epoch, evidence)
+        for conn, handler in leading.handlers.items():
+            if handler.waits_for == QUORUM_DUE:
+                self.synchronize(leading, conn, handler)
+        if self.is_quorum(leading.newleader_acks):
+            self.begin_service(leading)
+
+    def on_looking_while_leading(self, sid: int) -> None:
+        """A voter that is LOOKING long after it elected us will not follow (ZOOKEEPER-3109).
+
+        If there is no quorum without such voters, we elect again rather than wait for them until initLimit ends.
+        """
+        leading = self.leading
+        if leading is None or self.phase == BROADCAST:
+            return
+        if self.now - leading.started_at < max(DISLOYAL_MS * MS, self.tick):
+            return
+        if any(handler.sid == sid for handler in leading.handlers.values()):
+            return
+        leading.looking.add(sid)
+        if not self.is_quorum(self.voters - leading.looking):
+            self.reached("disloyal-voters")
+            self.stop_leading("Quit leading due to voter changed mind.", {"looking": sorted(leading.looking)})
+
+    # ---- the end ---------------------------------------------------------------------------------------------------
+
+    def stop_leading(self, reason: str, evidence: Optional[Dict[str, List[int]]] = None) -> None:
+        """Close all learners' connections, so that they look for a leader at once, and do so ourselves."""
+        leading = self.leading
+        if leading is None or self.role != LEADING:
+            return
+        for conn in leading.handlers:
+            self.out.append(HangUp(conn))
+        leading.handlers = {}
+        self.leading = None
+        self.set_timer("leader", None)
+        self.look_for_leader(reason, evidence)
+
+
+# A leader's transactions, from a request to its commit (Leader.propose, tryToCommit; section 5.7).
+#
+# The model.  A leader in broadcast makes each request a transaction, with the next zxid of its epoch.
+#
+# 1.  It sends it to all followers (PROPOSAL) and logs it itself; each that has it on disk acknowledges it.
+# 2.  When a quorum has it, and everything before it is committed, it is committed: applied here, COMMIT to the followers,
+#     INFORM to the observers.
+# 3.  A request that cannot be done becomes a transaction too, an error, so that its answer finds its way in order.
+# 4.  A learner hears COMMIT and INFORM only after its UPTODATE: a 3.8 learner that gets one sooner, for what was
+#     proposed before NEWLEADER, dies of a null dereference (trap 8, ZOOKEEPER-4394).
+#
+# Example, two followers on connections 2 and 4: a create gives
+# `[Send(2, PROPOSAL), Send(4, PROPOSAL), AppendTxns(...)]`; the first ACK, `[Send(2, COMMIT), Send(4, COMMIT), Reply]`.
+
+LAST_COUNTER = 0xFFFFFFFF
+MAX_OUTSTANDING = 10_000
+
+
+class Broadcast(ProspectiveLeader):
+    # ---- broadcast (section 5.7) -----------------------------------------------------------------------------------
+
+    def submit(self, leading: LeaderState, request: packets.Request, time_ms: int) -> bool:
+        """Make a request a transaction, and propose it.  False if too many are outstanding, or no zxid is left."""
+        if len(leading.outstanding) >= MAX_OUTSTANDING:
+            return False
+        zxid = leading.last_proposed + 1
+        if zxid & LAST_COUNTER == LAST_COUNTER:
+            self.reached("zxid-rollover")
+            self.stop_leading("zxid lower 32 bits have rolled over, forcing re-election, and therefore new epoch start")
+            return False
+        type_, record = self.prepare(leading, request.type, request.payload)
+        self.propose_txn(leading, Txn(zxid, request.session, request.cxid, time_ms, type_, record))
+        return True
+
+    def prepare(self, leading: LeaderState, kind: int, payload: bytes) -> Tuple[int, bytes]:
+        """The transaction that a request becomes: type and record (PrepRequestProcessor, the part that we serve)."""
+        if kind == packets.CREATE_SESSION:
+            return kind, payload
+        if kind == packets.CLOSE_SESSION:
+            return kind, packets.encode_int32(0)
+        if kind not in (packets.CREATE, packets.CREATE2):
+            return packets.ERROR, packets.encode_error_txn(packets.UNIMPLEMENTED)
+        try:
+            create = packets.decode_create_request(payload)
+        except WireError:
+            return packets.ERROR, packets.encode_error_txn(packets.MARSHALLING_ERROR)
+        error = self.create_error(leading, create)
+        if error:
+            return packets.ERROR, packets.encode_error_txn(error)
+        leading.created.add(create.path)
+        return kind, packets.encode_create_txn(packets.CreateTxn(create.path, create.data))
+
+    def create_error(self, leading: LeaderState, create: packets.CreateRequest) -> int:
+        path, nodes = create.path, self.database.nodes
+        if create.flags:
+            return packets.UNIMPLEMENTED
+        if not path.startswith("/") or path.endswith("/") or "//" in path or "\0" in path:
+            return packets.BAD_ARGUMENTS
+        parent = path.rpartition("/")[0] or "/"
+        if parent not in nodes and parent not in leading.created:
+            return packets.NO_NODE
+        if path in nodes or path in leading.created:
+            return packets.NODE_EXISTS
+        return packets.OK
+
+    def propose_txn(self, leading: LeaderState, txn: Txn) -> None:
+        leading.last_proposed = txn.zxid
+        leading.outstanding[txn.zxid] = Outstanding(txn, set())
+        data = packets.encode_txn(txn)
+        for conn, handler in leading.handlers.items():
+            if handler.forwarding and handler.follower:
+                self.send_proposal(conn, handler, txn, data)
+        self.append((txn,))
+        self.on_ack(leading, self.sid, txn.zxid)
+
+    def send_proposal(self, conn: int, handler: LearnerHandler, txn: Txn, data: bytes) -> None:
+        handler.unacked[txn.zxid] = self.now
+        self.send(conn, PROPOSAL, txn.zxid, data)
+
+    def on_ack(self, leading: LeaderState, sid: int, zxid: int) -> None:
+        """A voter has the transaction on disk.  Commits go in zxid order."""
+        outstanding = leading.outstanding.get(zxid)
+        if outstanding is None or sid not in self.voters:
+            return
+        outstanding.acks.add(sid)
+        while leading.outstanding:
+            first = next(iter(leading.outstanding))
+            oldest = leading.outstanding[first]
+            if not self.is_quorum(oldest.acks):
+                return
+            del leading.outstanding[first]
+            self.commit_txn(leading, oldest.txn)
+
+    def commit_txn(self, leading: LeaderState, txn: Txn) -> None:
+        leading.committed = txn.zxid
+        commit = QuorumPacket(COMMIT, txn.zxid, None)
+        inform: Optional[QuorumPacket] = None
+        for conn, handler in leading.handlers.items():
+            if not handler.forwarding:
+                continue
+            if handler.follower:
+                packet = commit
+            else:
+                packet = inform = inform or QuorumPacket(INFORM, txn.zxid, packets.encode_txn(txn))
+            if handler.up_to_date:
+                self.out.append(Send(conn, packet))
+            else:
+                self.reached("commit-held")
+                handler.held.append(packet)
+        if txn.type in (packets.CREATE, packets.CREATE2):
+            leading.created.discard(packets.decode_create_txn(txn.record).path)
+        self.apply(txn.zxid, leading.waiting)
+        self.answer_syncs(leading)
+        self.compact()
+
+    def serve(self, leading: LeaderState, request: ClientRequest) -> None:
+        """A request of our own client."""
+        session, cxid, kind = request.session, request.cxid, request.type
+        if kind == packets.SYNC_OP:
+            leading.syncs.append((self.last_outstanding(leading), 0, session, cxid))
+            self.answer_syncs(leading)
+            return
+        leading.waiting.append((session, cxid, kind))
+        if not self.submit(leading, packets.Request(session, cxid, kind, request.payload), request.wall_time_ms):
+            leading.waiting.remove((session, cxid, kind))
+            self.fail(request, packets.CONNECTION_LOSS)
+
+    def last_outstanding(self, leading: LeaderState) -> int:
+        return next(reversed(leading.outstanding)) if leading.outstanding else 0
+
+    def answer_syncs(self, leading: LeaderState) -> None:
+        """SYNC follows the COMMIT of everything that was outstanding when it was asked for."""
+        while leading.syncs and leading.syncs[0][0] <= leading.committed:
+            _, conn, session, cxid = leading.syncs.pop(0)
+            if conn == 0:
+                self.answer_sync(session, cxid)
+            elif conn in leading.handlers:
+                self.send(conn, SYNC, 0)
+
+    def on_request(self, leading: LeaderState, conn: int, packet: QuorumPacket) -> None:
+        """A learner forwards a request of its client."""
+        request = packets.decode_request(packet.data)
+        if request.type == packets.SYNC_OP and len(leading.syncs) < MAX_OUTSTANDING:
+            leading.syncs.append((self.last_outstanding(leading), conn, request.session, request.cxid))
+            self.answer_syncs(leading)
+        elif request.type == packets.SYNC_OP or not self.submit(leading, request, 0):
+            self.close(leading, conn, "too many transactions are outstanding")
+
+
+# An established leader: it makes its learners' histories its own, serves, and knows when it must stop.
+#
+# The model (protocol sections 5.5 and 5.8; `leadership.py` is what comes before, `broadcast.py` what happens meanwhile):
+#
+# 1.  *Synchronisation.*  Each learner gets what its history lacks, loses what it has too much, and then gets NEWLEADER.
+# 2.  When a quorum has acknowledged NEWLEADER, our history is committed, all of it, and service begins.
+# 3.  Twice a tick we send a PING to each learner, and close those that have been silent for too long.
+# 4.  Once a tick we count the voters that we heard from lately.  Without a quorum we stop leading, and everybody looks
+#     for a leader: another one may have been elected already.
+#
+# Example, servers 1 and 3 of three, 3 established in epoch 5, and 1 with the same history:
+#
+#     (established)  ->  [Send(DIFF), Send(NEWLEADER(5))]
+#     ACK(5<<32)     ->  [Report(broadcast), Send(UPTODATE)]
+
+
+class LeaderLayer(Broadcast):
+    # ---- synchronisation (section 5.5) -----------------------------------------------------------------------------
+
+    def synchronize(self, leading: LeaderState, conn: int, handler: LearnerHandler) -> None:
+        """Send what makes the learner's history ours, then NEWLEADER (syncFollower)."""
+        handler.last_received_at = self.now
+        # What it acknowledged before may be cut off now and logged again; until then it does not count.
+        for outstanding in leading.outstanding.values():
+            outstanding.acks.discard(handler.sid)
+        kind, zxid = self.choose_sync(leading, handler.zxid)
+        self.send(conn, kind, zxid)
+        if kind == SNAP:
+            self.out.append(Send(conn, SnapshotStream(zxid, packets.encode_snapshot(self.database.nodes))))
+        elif kind == DIFF:
+            zxid = handler.zxid
+        for txn in self.database.after(zxid):
+            if txn.zxid <= leading.committed:
+                self.send(conn, PROPOSAL, txn.zxid, packets.encode_txn(txn))
+                self.send(conn, COMMIT, txn.zxid)
+            elif handler.follower:
+                self.send_proposal(conn, handler, txn, packets.encode_txn(txn))
+        handler.forwarding = True
+        handler.waits_for = NEWLEADER_ACK_DUE
+        self.send(conn, NEWLEADER, zxid_of(leading.epoch, 0), self.config_text.encode())
+
+    def choose_sync(self, leading: LeaderState, theirs: int) -> Tuple[int, int]:
+        """DIFF, TRUNC or SNAP, and its zxid, for a learner whose last zxid is `theirs` (the table of section 5.5).
+
+        A snapshot holds what is committed.  Before service begins that is less than our history: the rest follows it.
+        """
+        history, last = self.database, leading.committed
+        processed = leading.last_proposed if not leading.outstanding and self.phase == BROADCAST else last
+        if theirs in (last, processed):
+            return DIFF, theirs
+        epoch_start = is_epoch_start(theirs)
+        if theirs > last:
+            return (SNAP, history.committed_zxid) if epoch_start else (TRUNC, last)
+        point = history.floor(theirs)
+        if point is None:
+            return SNAP, history.committed_zxid
+        if point == theirs or epoch_start:
+            return DIFF, last
+        if epoch_of(point) == epoch_of(theirs):
+            return TRUNC, point
+        return SNAP, history.committed_zxid
+
+    def on_newleader_ack(self, leading: LeaderState, conn: int, handler: LearnerHandler, packet: QuorumPacket) -> None:
+        if packet.type != ACK:
+            name = PACKET_NAMES.get(packet.type, packet.type)
+            self.close(leading, conn, "Next packet was supposed to be an ACK, but received packet: %s" % name)
+            return
+        handler.waits_for = SYNCED
+        if packet.zxid != zxid_of(leading.epoch, 0):
+            self.log("ERROR", "NEWLEADER ACK from sid: %d is from a different epoch" % handler.sid)
+        elif handler.sid in self.voters:
+            leading.newleader_acks.add(handler.sid)
+        if self.phase == BROADCAST:
+            self.bring_up_to_date(conn, handler)
+        elif self.is_quorum(leading.newleader_acks):
+            self.begin_service(leading)
+
+    def begin_service(self, leading: LeaderState) -> None:
+        """A quorum holds our history: it is committed, all of it."""
+        self.phase = BROADCAST
+        self.update_election_vote(leading.epoch)
+        self.database.commit(leading.committed)
+        evidence = {"newleader_acks": sorted(leading.newleader_acks)}
+        self.report("a quorum is synchronised; serving in epoch %d" % leading.epoch, evidence)
+        for conn, handler in leading.handlers.items():
+            if handler.waits_for == SYNCED:
+                self.bring_up_to_date(conn, handler)
+
+    def bring_up_to_date(self, conn: int, handler: LearnerHandler) -> None:
+        self.send(conn, UPTODATE, -1)
+        handler.up_to_date = True
+        handler.last_received_at = self.now
+        # What it was sent before, it acknowledges from now on.
+        handler.unacked = dict.fromkeys(handler.unacked, self.now)
+        held, handler.held = handler.held, []
+        for packet in held:
+            self.out.append(Send(conn, packet))
+
+    # ---- packets of learners ---------------------------------------------------------------------------------------
+
+    def on_learner_packet(self, leading: LeaderState, conn: int, packet: QuorumPacket) -> None:
+        handler = leading.handlers[conn]
+        handler.last_received_at = self.now
+        try:
+            if handler.waits_for == SYNCED:
+                self.on_synced_packet(leading, conn, handler, packet)
+            elif handler.waits_for == ACKEPOCH_DUE:
+                self.on_ack_epoch(leading, conn, handler, packet)
+            elif handler.waits_for == NEWLEADER_ACK_DUE:
+                self.on_newleader_ack(leading, conn, handler, packet)
+            else:
+                self.close(leading, conn, "%s before its time" % PACKET_NAMES.get(packet.type, packet.type))
+        except WireError as error:
+            self.close(leading, conn, str(error))
+
+    def on_synced_packet(self, leading: LeaderState, conn: int, handler: LearnerHandler, packet: QuorumPacket) -> None:
+        kind = packet.type
+        if kind == PING:
+            return
+        if kind == ACK:
+            if packet.zxid & LAST_COUNTER:
+                handler.unacked.pop(packet.zxid, None)
+                self.on_ack(leading, handler.sid, packet.zxid)
+        elif kind == REQUEST and self.phase == BROADCAST:
+            self.on_request(leading, conn, packet)
+        elif kind == REVALIDATE:
+            # Sessions live with the server that the client is connected to: any of them is valid here.
+            self.send(conn, REVALIDATE, packet.zxid, (packet.data or b"")[:8] + b"\1")
+        else:
+            self.log("WARN", "unexpected quorum packet %s from %d" % (PACKET_NAMES.get(kind, kind), handler.sid))
+
+    # ---- who is still there (section 5.8) --------------------------------------------------------------------------
+
+    def on_leader_timer(self) -> None:
+        """Twice a tick: pings, silent learners, deadlines; and once a tick, the quorum."""
+        leading = self.leading
+        if leading is None:
+            return
+        self.set_timer("leader", self.now + self.tick // 2)
+        self.drop_silent_learners(leading)
+        ping = QuorumPacket(PING, leading.last_proposed, None)
+        for conn, handler in leading.handlers.items():
+            if handler.forwarding:
+                self.out.append(Send(conn, ping))
+        leading.half_ticks += 1
+        if self.phase != BROADCAST:
+            if leading.deadline <= self.now:
+                self.reached("no-quorum-in-time")
+                self.stop_leading(self.overdue(leading))
+        elif leading.half_ticks % 2 == 0:
+            self.check_quorum(leading)
+
+    def overdue(self, leading: LeaderState) -> str:
+        if self.phase == SYNCHRONIZATION:
+            sids = sorted(leading.newleader_acks)
+            return "Waiting for a quorum of followers, only synced with sids: %s" % sids
+        what = "epoch to be acked by quorum" if leading.proposed else "epoch from quorum"
+        return "Timeout while waiting for %s" % what
+
+    def drop_silent_learners(self, leading: LeaderState) -> None:
+        for conn, handler in list(leading.handlers.items()):
+            # Before UPTODATE a 3.8 learner answers no PING.
+            limit = self.sync_limit if handler.up_to_date else self.init_limit
+            if handler.last_received_at + limit <= self.now and handler.waits_for != QUORUM_DUE:
+                self.reached("learner-silent")
+                self.close(leading, conn, "silent for %d ms" % ((self.now - handler.last_received_at) // MS))
+            elif handler.up_to_date and self.is_ack_overdue(handler):
+                self.reached("transaction-timeout")
+                self.close(leading, conn, "Closing connection to peer due to transaction timeout.")
+
+    def is_ack_overdue(self, handler: LearnerHandler) -> bool:
+        return bool(handler.unacked) and next(iter(handler.unacked.values())) + self.sync_limit <= self.now
+
+    def check_quorum(self, leading: LeaderState) -> None:
+        synced = self.synced_servers(leading)
+        if not self.still_leads(synced):
+            self.reached("quorum-lost-while-leading")
+            reason = "Not sufficient followers synced, only synced with sids: %s" % sorted(synced)
+            self.stop_leading(reason, {"synced": sorted(synced)})
+
+    def still_leads(self, synced: Set[int]) -> bool:
+        """Without a quorum that we heard from lately, somebody else may lead by now."""
+        return self.is_quorum(synced)
+
+    def synced_servers(self, leading: LeaderState) -> Set[int]:
+        """We, and voters that we heard from in time.  A connection that has not said whose it is never counts."""
+        return {self.sid} | {h.sid for h in leading.handlers.values() if h.sid in self.voters}
