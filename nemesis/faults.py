@@ -18,11 +18,11 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
 The rules:
 
 1.  A fault that is `for_s` None lasts until the end's second act heals everything.
-2.  A kind may need an ability of the hosts (`Kind.needs`).  A schedule with a fault that a host cannot do is refused
+2.  A kind may need a capability of the hosts (`Kind.needs`).  A schedule with a fault that a host cannot do is refused
     before the run, with the reason; it is never recorded as done.
 3.  Two faults may hold the same server or link.  What they take is given back when the last of them is over.
 4.  Everything that depends on the kind is in the kind's own file (`nemesis.kinds`).
-5.  A fault may wait for an event instead of a time (`when`).  `nemesis.conductor` says what happens then.
+5.  A fault may wait for an event instead of a time (`when`).  `nemesis.scheduler` says what happens then.
 
 Example: at 12.5 s, for 3 s, the leader of that moment is cut off:
 
@@ -40,7 +40,7 @@ from typing import Any
 import msgspec
 
 from onethrone.nemesis import grudges, targets
-from onethrone.nemesis.kinds.base import Effects, Fault, FaultError, Kind, Order, Param, When
+from onethrone.nemesis.kinds.base import Effects, Fault, FaultError, Kind, Param, Request, When
 from onethrone.nemesis.kinds.clock import BentClock
 from onethrone.nemesis.kinds.cold_start import ColdStart
 from onethrone.nemesis.kinds.corrupt import Corrupt
@@ -73,15 +73,15 @@ __all__ = [
     "Fault",
     "FaultError",
     "Kind",
-    "Order",
     "Param",
+    "Request",
     "Resolved",
     "When",
-    "apart",
     "check",
+    "conflicts",
+    "default_kinds",
     "register",
     "resolve",
-    "usual",
 ]
 
 _ID = re.compile(r"[A-Za-z0-9_]{1,64}")  # it names things in the kernel's tables
@@ -114,18 +114,18 @@ for _kind in (Partition(), Flap(), PacketLoss(), Rate(), Slow(), Delay(), Reorde
     register(_kind)
 
 
-def usual() -> list[str]:
+def default_kinds() -> list[str]:
     """The kinds that a storm draws from when none are asked for."""
     return [name for name, kind in KINDS.items() if kind.by_default]
 
 
-def apart(kinds: Collection[str]) -> list[str]:
+def conflicts(kinds: Collection[str]) -> list[str]:
     """Why faults of these kinds cannot be in one run on hosts; empty if they can."""
     return [
         f"{kind} and {other} cannot be in one run: {why}"
         for kind in kinds
         if kind in KINDS
-        for other, why in KINDS[kind].apart.items()
+        for other, why in KINDS[kind].conflicts.items()
         if other in kinds
     ]
 
@@ -168,20 +168,20 @@ class Resolved(msgspec.Struct, frozen=True):
         if self.grudge:
             value["grudge"] = self.grudge
         value |= fault.params
-        value |= self.kind.about(fault.params)
+        value |= self.kind.history_fields(fault.params)
         value["effects"] = self.effects if step == "start" else []
         return value
 
-    def orders(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Order]:
+    def requests(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
         """One request for each host that has to act.  `addresses` are all IP addresses of each host, as literals."""
-        return self.kind.orders(self.fault, self.hosts, self.grudge, addresses)
+        return self.kind.requests(self.fault, self.hosts, self.grudge, addresses)
 
-    def undo(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Order]:
+    def undo(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
         """The requests that take the fault back, to the same hosts, for whoever carried it out."""
-        undo: Order = {"do": "undo", "fault": self.fault.id}
+        undo: Request = {"do": "undo", "fault": self.fault.id}
         return {
             host: undo | ({"by": order["by"]} if "by" in order else {})
-            for host, order in self.orders(addresses).items()
+            for host, order in self.requests(addresses).items()
         }
 
 
@@ -196,16 +196,16 @@ def check(fault: Fault) -> None:
         raise FaultError("at_s", f"{fault.at_s:g} is not a time since the beginning, in seconds")
     if fault.for_s is not None and not 0 < fault.for_s < 1e7:
         raise FaultError("for_s", f"{fault.for_s:g} is not a length of time, in seconds (null is: to the second act)")
-    if fault.targets and fault.targets not in targets.WORDS:
-        raise FaultError("targets", f"there is no target {fault.targets!r}; there are: {', '.join(targets.WORDS)}")
+    if fault.targets and fault.targets not in targets.TARGETS:
+        raise FaultError("targets", f"there is no target {fault.targets!r}; there are: {', '.join(targets.TARGETS)}")
     if kind.shaped and fault.shape not in grudges.SHAPES:
         raise FaultError("shape", f"{fault.kind} needs a shape: {', '.join(grudges.SHAPES)}")
     if kind.shaped and not fault.targets and fault.shape in grudges.AIMED:
-        raise FaultError("targets", f"the shape {fault.shape} needs targets: {', '.join(targets.WORDS)}")
+        raise FaultError("targets", f"the shape {fault.shape} needs targets: {', '.join(targets.TARGETS)}")
     if not kind.shaped and fault.shape:
         raise FaultError("shape", f"{fault.kind} takes no shape")
     if not kind.shaped and not fault.targets:
-        raise FaultError("targets", f"{fault.kind} needs targets: {', '.join(targets.WORDS)}")
+        raise FaultError("targets", f"{fault.kind} needs targets: {', '.join(targets.TARGETS)}")
     if fault.when is not None:
         _check_when(fault.when)
     elif fault.targets == targets.REPORTER:
@@ -217,7 +217,7 @@ def check(fault: Fault) -> None:
 
 def _check_when(when: When) -> None:
     """Which events there are is for the system under test to say."""
-    watched = [word for word in targets.WORDS if word != targets.REPORTER]
+    watched = [word for word in targets.TARGETS if word != targets.REPORTER]
     if not when.event:
         raise FaultError("when.event", "it is empty; it names an event of the system under test")
     if when.server and when.server not in watched:
@@ -278,7 +278,7 @@ def catalogue() -> str:
         params = "; ".join(f"`{name}`: {_bounds(param)}" for name, param in kind.params.items())
         lines.append(f"| `{kind.name}` | {kind.doc} | {kind.needs or '-'} | {kind.effect} | {params or '-'} |")
     lines += ["", "## Targets", "", "| word | whom |", "|---|---|"]
-    lines += [f"| `{word}` | {_first_line(choice)} |" for word, choice in targets.WORDS.items()]
+    lines += [f"| `{word}` | {_first_line(choice)} |" for word, choice in targets.TARGETS.items()]
     lines += ["", "## Shapes", "", "| shape | which links |", "|---|---|"]
     lines += [f"| `{name}` | {_first_line(shape)} |" for name, shape in grudges.SHAPES.items()]
     lines += [

@@ -3,7 +3,7 @@
 The model.  A schedule names its targets by words, so nobody knows before a run whom it will hit.  So limits hold twice:
 
     within(schedule, ...)     before the run: which faults cannot keep to the limits, whoever leads
-    Limits.refuse(...)        when a fault is due and its servers are known (`nemesis.conductor`)
+    Limits.refuse(...)        when a fault is due and its servers are known (`nemesis.scheduler`)
 
 The rules:
 
@@ -31,10 +31,10 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.nemesis.faults import KINDS, Fault, resolve
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.kinds.base import Effects
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import View
-from onethrone.nemesis.wording import listed
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -55,15 +55,15 @@ class Limits(msgspec.Struct, frozen=True):
 
         `down` are the servers that count against `max_down` already.
         """
-        if spared := [host for host in hosts if host in self.never]:
-            return f"{listed(spared)} may never be hit"
+        if protected := [host for host in hosts if host in self.never]:
+            return f"{join_names(protected)} may never be hit"
         if self.max_down is None or not (hit := broken(effects)):
             return ""
         together = sorted(hit.union(down))
         if len(together) <= self.max_down:
             return ""
         most = f"{self.max_down} server{'' if self.max_down == 1 else 's'}"
-        return f"{listed(together)} would be broken at the same time, and at most {most} may be"
+        return f"{join_names(together)} would be broken at the same time, and at most {most} may be"
 
 
 NO_LIMITS = Limits()
@@ -101,7 +101,7 @@ def within(schedule: Schedule, limits: Limits, servers: Sequence[str]) -> tuple[
     """
     free = [server for server in servers if server not in limits.never]
     someone = free[0] if free else None
-    view = View(tuple(servers), leader=someone, reporter=someone, spared=frozenset(limits.never))
+    view = View(tuple(servers), leader=someone, reporter=someone, protected=frozenset(limits.never))
     kept: list[_LimitedPart] = []
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):

@@ -97,9 +97,9 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """For each id that a history of this schedule may name, the fault that it is a part of (`Kind.parts`)."""
         return {part.id: fault for fault in self.faults for part in KINDS[fault.kind].parts(fault, self.servers)}
 
-    def needs(self, ability: str) -> bool:
-        """Whether a fault of it needs this ability of the hosts."""
-        return any(KINDS[fault.kind].needs == ability for fault in self.faults)
+    def needs(self, capability: str) -> bool:
+        """Whether a fault of it needs this capability of the hosts."""
+        return any(KINDS[fault.kind].needs == capability for fault in self.faults)
 
     def phases(self) -> list[tuple[float, str]]:
         """When each phase begins: (seconds, name)."""
@@ -111,16 +111,16 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             (self.duration_s, "end"),
         ]
 
-    def refusals(self, abilities: Mapping[str, Mapping[str, str]]) -> list[str]:
+    def refusals(self, capabilities: Mapping[str, Mapping[str, str]]) -> list[str]:
         """What the hosts cannot do of it, with the reasons; empty is nothing.
 
-        `abilities` are by host and ability what its injector found: "" where it is able, otherwise the reason.
+        `capabilities` are by host and capability what its injector found: "" where it is able, otherwise the reason.
         """
         refused = []
         for kind in dict.fromkeys(fault.kind for fault in self.faults):
             needs = KINDS[kind].needs
             hosts: dict[str, list[str]] = {}
-            for host, able in abilities.items():
+            for host, able in capabilities.items():
                 reason = able.get(needs, f"its injector knows nothing of {needs}") if needs else ""
                 if reason:
                     hosts.setdefault(reason, []).append(host)

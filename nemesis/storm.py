@@ -38,12 +38,12 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from onethrone.nemesis.faults import KINDS, usual
-from onethrone.nemesis.kinds.base import Card, Fault, Params, When, log_uniform
+from onethrone.nemesis.faults import KINDS, default_kinds
+from onethrone.nemesis.kinds.base import Fault, FaultTemplate, Params, When, log_uniform
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 from onethrone.nemesis.targets import REPORTER
 
-NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, ASKING = "nft", "tbf", "frames", "faketime", "netem", "mount", "asking"
+NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, STEP_DOWN = "nft", "tbf", "frames", "faketime", "netem", "mount", "step-down"
 FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER, DUP = "freeze", "power", "host-clock", "device-mapper", "dup"
 
 MIN_DURATION_S = 20.0
@@ -60,30 +60,30 @@ RESTARTING = 3
 """The length of a fault during which the ensemble starts again, as a multiple of `restart_s`."""
 LASTING_BOUTS_MAX = 3
 """Maximum number of bouts that a fault outlasts."""
-ISOLATE = Card("partition", "", "isolate")
+ISOLATE = FaultTemplate("partition", "", "isolate")
 """What cuts the leader off for act one."""
 SHAPES_THAT_WAIT = ("isolate", "deaf", "mute")
 WAIT_MIN_S, WAIT_MAX_S = 0.5, 20.0
 """How long a fault may wait for its event; one with less time than this does not wait for any."""
 
 
-def deposing() -> list[Card]:
+def deposing() -> list[FaultTemplate]:
     """The cards of all kinds that surely depose the leader, if they last longer than `detect_s`."""
     return _in_order(card for kind in KINDS.values() for card in kind.deposing)
 
 
-def others() -> list[Card]:
+def others() -> list[FaultTemplate]:
     """The cards of all kinds that may hit anybody."""
     return _in_order(card for kind in KINDS.values() for card in kind.others)
 
 
-def for_good() -> list[Card]:
+def permanent() -> list[FaultTemplate]:
     """The cards of all kinds that separate a server so cleanly that the majority without it is healthy."""
-    return _in_order(card for kind in KINDS.values() for card in kind.for_good)
+    return _in_order(card for kind in KINDS.values() for card in kind.permanent)
 
 
-def _in_order(cards: Iterable[Card]) -> list[Card]:
-    return sorted(cards, key=lambda card: card.place)
+def _in_order(cards: Iterable[FaultTemplate]) -> list[FaultTemplate]:
+    return sorted(cards, key=lambda card: card.rank)
 
 
 def draw(
@@ -91,12 +91,12 @@ def draw(
     servers: int,
     duration_s: float = 60.0,
     *,
-    abilities: Collection[str] = (NFT, TBF, FRAMES, FAKETIME),
+    capabilities: Collection[str] = (NFT, TBF, FRAMES, FAKETIME),
     kinds: Collection[str] = (),
     detect_s: float = 1.5,
     settle_s: float = SETTLE_S,
-    act_s: float | None = None,
-    spared: int | None = None,
+    recovery_s: float | None = None,
+    tolerated_failures: int | None = None,
     restart_s: float = 0.0,
     lasting: float = 0.0,
     triggers: float = 0.0,
@@ -105,26 +105,27 @@ def draw(
 ) -> Schedule:
     """A schedule for `servers` voters.
 
-    `abilities` are what every host is able to do (`Kind.needs`), `kinds` narrows the kinds down (empty is all that are
-    able and drawn `by_default`), `settle_s` is the gap at the end of each bout, `act_s` the length of each of the two
-    acts at the end (a fifth of the whole, at most 30 s, if it is not given), `spared` how many voters, whichever they
-    are, may be broken for good and leave a quorum (a minority of them if it is not given), `restart_s` how long servers
-    that start together take to elect a leader (0: nobody says so), `lasting` the chance that a fault of one server,
-    other than a deposing one, outlasts its bout, `triggers` the chance that it waits for one of the `events`,
-    `isolate_leader` whether rule 10 applies (by default, if partitions are among the kinds).  Raises ScheduleError.
+    `capabilities` are what every host is able to do (`Kind.needs`), `kinds` narrows the kinds down (empty is all that
+    are able and drawn `by_default`), `settle_s` is the gap at the end of each bout, `recovery_s` the length of each of
+    the two acts at the end (a fifth of the whole, at most 30 s, if it is not given), `tolerated_failures` how many
+    voters, whichever they are, may be broken for good and leave a quorum (a minority of them if it is not given),
+    `restart_s` how long servers that start together take to elect a leader (0: nobody says so), `lasting` the chance
+    that a fault of one server, other than a deposing one, outlasts its bout, `triggers` the chance that it waits for
+    one of the `events`, `isolate_leader` whether rule 10 applies (by default, if partitions are among the kinds).
+    Raises ScheduleError.
     """
-    _check_kinds(kinds, abilities)
+    _check_kinds(kinds, capabilities)
     if servers < 3:
         raise ScheduleError(f"an ensemble of {servers} loses its quorum with any server; a schedule needs at least 3")
     fault_s = 1.2 * detect_s + 1.0
     bout_s = 0.4 + fault_s + settle_s
-    calm, majority_at, act = _phases(duration_s, act_s)
+    calm, majority_at, act = _phases(duration_s, recovery_s)
     bouts = int((majority_at - calm) / bout_s)
     if duration_s < MIN_DURATION_S or bouts < 1:
-        least = _least_s(bout_s, act_s)
+        least = _least_s(bout_s, recovery_s)
         raise TooShort(f"{duration_s:g} s is too short for a storm and two acts of {act:g} s; take {least:g} s or more")
-    wanted = kinds or usual()
-    able = [name for name, kind in KINDS.items() if kind.needs in ("", *abilities) and name in wanted]
+    wanted = kinds or default_kinds()
+    able = [name for name, kind in KINDS.items() if kind.needs in ("", *capabilities) and name in wanted]
     rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {settle_s} {act} {able}")
     longer = random.Random(f"lasting {seed} {servers}")
     waiting = random.Random(f"triggers {seed} {servers}")
@@ -156,7 +157,9 @@ def draw(
         drawn += [_waiting(waiting, fault, begins + bout_s, triggers, events) for fault in passing]
     isolate_leader = ISOLATE.kind in able if isolate_leader is None else isolate_leader
     isolate_leader = isolate_leader and not any(_cuts_leader(fault, act) for fault in drawn)
-    drawn += _for_good(rng, able, (servers - 1) // 2 if spared is None else spared, majority_at, isolate_leader)
+    drawn += _for_good(
+        rng, able, (servers - 1) // 2 if tolerated_failures is None else tolerated_failures, majority_at, isolate_leader
+    )
     drawn.sort(key=lambda fault: fault.at_s)
     return Schedule(
         seed=seed,
@@ -169,20 +172,20 @@ def draw(
     )
 
 
-def _phases(duration_s: float, act_s: float | None) -> tuple[float, float, float]:
+def _phases(duration_s: float, recovery_s: float | None) -> tuple[float, float, float]:
     """When the calm and the storm are over, and how long an act is."""
-    act = min(30.0, duration_s / 5) if act_s is None else act_s
+    act = min(30.0, duration_s / 5) if recovery_s is None else recovery_s
     return min(3.0, duration_s / 20), duration_s - 2 * act, act
 
 
-def _least_s(bout_s: float, act_s: float | None) -> float:
+def _least_s(bout_s: float, recovery_s: float | None) -> float:
     """The shortest duration, in tenths of a second, that has room for one bout: the calm, too, grows with it.
 
     The room grows by more than half of what the duration grows by, so this ends.
     """
-    tenths = math.ceil(10 * max(MIN_DURATION_S, bout_s + 2 * (act_s or 0)))
+    tenths = math.ceil(10 * max(MIN_DURATION_S, bout_s + 2 * (recovery_s or 0)))
     while True:
-        calm, majority_at, _ = _phases(tenths / 10, act_s)
+        calm, majority_at, _ = _phases(tenths / 10, recovery_s)
         if int((majority_at - calm) / bout_s) >= 1:
             return tenths / 10
         tenths += 1
@@ -191,14 +194,14 @@ def _least_s(bout_s: float, act_s: float | None) -> float:
 class _Deck:
     """Deals cards so that every kind comes once before any comes twice, and within a kind every card."""
 
-    def __init__(self, rng: random.Random, cards: Sequence[Card], able: Collection[str]) -> None:
+    def __init__(self, rng: random.Random, cards: Sequence[FaultTemplate], able: Collection[str]) -> None:
         self._rng = rng
         self._cards = {kind: [card for card in cards if card.kind == kind] for kind in able}
         self._cards = {kind: of_kind for kind, of_kind in self._cards.items() if of_kind}
         self._kinds: list[str] = []
-        self._left: dict[str, list[Card]] = {kind: [] for kind in self._cards}
+        self._left: dict[str, list[FaultTemplate]] = {kind: [] for kind in self._cards}
 
-    def deal(self) -> Card | None:
+    def deal(self) -> FaultTemplate | None:
         """The next card; None of an empty deck."""
         if not self._cards:
             return None
@@ -212,7 +215,7 @@ class _Deck:
         return self._left[kind].pop()
 
 
-def _timed(rng: random.Random, card: Card, at_s: float, fault_s: float, least_s: float = 0.05) -> Fault:
+def _timed(rng: random.Random, card: FaultTemplate, at_s: float, fault_s: float, least_s: float = 0.05) -> Fault:
     for_s = max(least_s, fault_s * rng.uniform(card.low, card.high))
     return Fault(
         id="",
@@ -272,7 +275,7 @@ def _waiting(rng: random.Random, fault: Fault, until_s: float, chance: float, ev
     return msgspec.structs.replace(fault, for_s=for_s, targets=REPORTER, when=when)
 
 
-def _params(rng: random.Random, card: Card) -> Params:
+def _params(rng: random.Random, card: FaultTemplate) -> Params:
     """The parameters of the card's kind.
 
     Every kind draws, and only the card's own kind is heard: so the rest of the storm does not depend on which card was
@@ -289,13 +292,15 @@ def _cuts_leader(fault: Fault, least_s: float) -> bool:
 
 
 def _for_good(
-    rng: random.Random, able: Collection[str], spared: int, majority_at_s: float, isolate_leader: bool
+    rng: random.Random, able: Collection[str], tolerated_failures: int, majority_at_s: float, isolate_leader: bool
 ) -> list[Fault]:
     """The leader and, where more may be spared, others; half a second before the storm is over."""
-    cards = [card for card in for_good() if card.kind in able]
-    if not spared or not (cards or isolate_leader):
+    cards = [card for card in permanent() if card.kind in able]
+    if not tolerated_failures or not (cards or isolate_leader):
         return []
-    words = ["leader", *["follower"] * (spared - 1)][: rng.randint(max(1, spared - 1), spared)]
+    words = ["leader", *["follower"] * (tolerated_failures - 1)][
+        : rng.randint(max(1, tolerated_failures - 1), tolerated_failures)
+    ]
     dealt = [rng.choice(cards) for _ in words[:4] if cards]
     if isolate_leader:
         dealt[:1] = [ISOLATE]
@@ -305,10 +310,10 @@ def _for_good(
     ]
 
 
-def _check_kinds(kinds: Collection[str], abilities: Collection[str]) -> None:
+def _check_kinds(kinds: Collection[str], capabilities: Collection[str]) -> None:
     for kind in kinds:
         if kind not in KINDS:
             raise ScheduleError(f"there is no kind {kind!r} of fault; there are: {', '.join(KINDS)}")
         needs = KINDS[kind].needs
-        if needs and needs not in abilities:
+        if needs and needs not in capabilities:
             raise ScheduleError(f"{kind} needs {needs}, which not all hosts have")

@@ -11,7 +11,7 @@ The rules:
 2.  A word that fits nobody (nobody leads just now) falls back, and says so in the reason: a fault is never silently
     aimed at somebody else.
 3.  Servers that are to stay broken until the end's second act (`View.broken`) are never chosen again.
-4.  Servers that may never be hit (`View.spared`) are never chosen.  A word that means one of them hits nobody.
+4.  Servers that may never be hit (`View.protected`) are never chosen.  A word that means one of them hits nobody.
 
 Example: n3 leads, and led before is n1:
 
@@ -47,7 +47,7 @@ class View(msgspec.Struct, frozen=True):
     observers: frozenset[str] = frozenset()
     down: frozenset[str] = frozenset()
     broken: frozenset[str] = frozenset()
-    spared: frozenset[str] = frozenset()
+    protected: frozenset[str] = frozenset()
     by_age: tuple[str, ...] = ()
     reporter: str | None = None
     absent: frozenset[str] = frozenset()
@@ -81,14 +81,14 @@ def pick(word: str, view: View, rng: random.Random) -> Targets:
     """The servers that `word` means now; none for "" and when nobody is left.  ValueError: no such word."""
     if not word:
         return Targets((), "")
-    if word not in WORDS:
-        raise ValueError(f"there is no target {word!r}; there are: {', '.join(WORDS)}")
-    if word in _MEANS and (meant := getattr(view, _MEANS[word])) in view.spared:
+    if word not in TARGETS:
+        raise ValueError(f"there is no target {word!r}; there are: {', '.join(TARGETS)}")
+    if word in _MEANS and (meant := getattr(view, _MEANS[word])) in view.protected:
         return Targets((), f"{word} ({meant}, which may never be hit)")
-    left = [server for server in view.servers if server not in view.broken | view.spared]
+    left = [server for server in view.servers if server not in view.broken | view.protected]
     if not left:
         return Targets((), f"{word} (every server is broken for good, or may never be hit)")
-    hosts, why_not = WORDS[word](view, left, rng)
+    hosts, why_not = TARGETS[word](view, left, rng)
     order = {server: index for index, server in enumerate(view.servers)}
     return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{word} ({why_not})" if why_not else word)
 
@@ -185,7 +185,7 @@ def all_servers(view: View, left: Sequence[str], rng: random.Random) -> Choice:
     return list(left), ""
 
 
-WORDS: dict[str, Callable[[View, Sequence[str], random.Random], Choice]] = {
+TARGETS: dict[str, Callable[[View, Sequence[str], random.Random], Choice]] = {
     "leader": leader,
     "elected": elected,
     "previous-leader": previous_leader,

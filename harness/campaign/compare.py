@@ -35,7 +35,7 @@ from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.campaign.tally import Group, number
 from onethrone.harness.campaign.verdict import decide
 from onethrone.harness.experiments.failover.baseline import LEVEL, Change, judge
-from onethrone.nemesis.wording import listed
+from onethrone.nemesis.formatting import join_names
 
 LISTED_MAX = 30
 """Maximum number of things that only one night reached, in lists."""
@@ -282,7 +282,7 @@ def _doubts(old: _ReadNight, new: _ReadNight) -> Iterator[str]:
     if new.verdict.blind:
         yield "the later night did not find its canary, so it may have missed failures"
     if kinds := sorted(old.covered.faults.keys() - new.covered.faults.keys()):
-        yield f"only the earlier night injected {listed(kinds)}, runs with a planted bug aside"
+        yield f"only the earlier night injected {join_names(kinds)}, runs with a planted bug aside"
 
 
 def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:

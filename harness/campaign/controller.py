@@ -306,7 +306,7 @@ class Controller:
             self._count(place, found)
         elif job.kind == "hosts":
             self.books.note("end", id=job.id, code=code, why=why)
-            if code < 0 and not spec_of(self.plan, job.place).made:
+            if code < 0 and not spec_of(self.plan, job.place).provisioned:
                 # Its injectors heal their hosts when the lease is over, and stop the servers after a second one.
                 place.rest_until = time.monotonic() + 2 * self.plan.lease_s + REST_S
             self._start(place, open_, judge=True)
@@ -398,7 +398,7 @@ class Controller:
             run = run_folder(folder)
             if run is not None and (run / "history.jsonl").exists():
                 self.books.note("end", id=job.id, code=-1, why=INTERRUPTED)
-                if not spec_of(self.plan, job.place).made:
+                if not spec_of(self.plan, job.place).provisioned:
                     self._rest_after(job, run)
             elif run is not None:
                 shutil.rmtree(folder, ignore_errors=True)  # nothing had happened yet

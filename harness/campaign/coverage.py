@@ -46,7 +46,7 @@ from onethrone.harness.campaign.ranges import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS
-from onethrone.nemesis.targets import WORDS
+from onethrone.nemesis.targets import TARGETS
 
 BINS_A_DECADE = 20
 SLOWEST = 10
@@ -272,7 +272,7 @@ class _Reading:
             self.found.refused[op.f] = self.found.refused.get(op.f, 0) + 1
             return
         aim = str(raw.get("reason") or LINKS)
-        _count(self.found.faults, op.f, aim if aim in WORDS or aim == LINKS else SUBSTITUTE)
+        _count(self.found.faults, op.f, aim if aim in TARGETS or aim == LINKS else SUBSTITUTE)
         for state in states:
             _count(self.found.victims, op.f, state)
         if side and _cuts(op.f):
@@ -377,10 +377,10 @@ def reachable(kinds: Collection[str]) -> tuple[Table, Table, list[str]]:
     for card in cards:
         faults.setdefault(card.kind, {})[card.targets or LINKS] = 0
     cut = storm.ISOLATE.kind in kinds  # then nothing else holds the leader in act one
-    for card in storm.for_good():
+    for card in storm.permanent():
         if card.kind in kinds:
             faults.setdefault(card.kind, {}).update({"follower": 0} if cut else {"leader": 0, "follower": 0})
-    order = [*WORDS, LINKS]
+    order = [*TARGETS, LINKS]
     faults = {kind: {word: 0 for word in order if word in faults[kind]} for kind in KINDS if kind in faults}
     victims = {kind: dict.fromkeys(VICTIMS, 0) for kind in faults}
     shapes = list(dict.fromkeys(card.shape for card in cards if _cuts(card.kind)))
@@ -389,7 +389,7 @@ def reachable(kinds: Collection[str]) -> tuple[Table, Table, list[str]]:
 
 def _cuts(kind: str) -> bool:
     """Whether faults of this kind part the servers into sides."""
-    return kind in KINDS and KINDS[kind].look == "cut"
+    return kind in KINDS and KINDS[kind].style == "cut"
 
 
 def never(found: Coverage, kinds: Collection[str]) -> dict[str, list[str]]:

@@ -59,7 +59,7 @@ from onethrone.harness.simulator.knobs import Knobs
 from onethrone.harness.simulator.run import drawn, run_value
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.systems import mixed, registry
-from onethrone.nemesis.faults import KINDS, usual
+from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import ScheduleError
 from onethrone.node import bugs
@@ -244,7 +244,9 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     def kinds(self) -> list[str]:
         """Every kind of fault that a run without a planted bug may draw."""
         honest = [setting for setting in self.settings if not setting.ensemble.bug]
-        named = {k for setting in honest for mix in mixes_of(self, setting) for k in (self.mixes[mix] or usual())}
+        named = {
+            k for setting in honest for mix in mixes_of(self, setting) for k in (self.mixes[mix] or default_kinds())
+        }
         return [kind for kind in KINDS if kind in named]
 
 
@@ -301,7 +303,7 @@ def hosts_of(plan: CampaignPlan, ensemble: str, servers: int = 0) -> HostsPlan:
 def spec_of(plan: CampaignPlan, ensemble: str) -> HostSpec:
     """The hosts of an ensemble.  Raises UsageError."""
     spec = provisioners.parse(ensemble)
-    if spec.made or not plan.hosts.ssh_config:
+    if spec.provisioned or not plan.hosts.ssh_config:
         return spec
     return replace(spec, ssh_config=Path(plan.hosts.ssh_config))
 
@@ -309,7 +311,7 @@ def spec_of(plan: CampaignPlan, ensemble: str) -> HostSpec:
 def with_consent(plan: CampaignPlan) -> CampaignPlan:
     """The plan, with faults allowed on all of its hosts."""
     specs = [spec_of(plan, ensemble) for ensemble in plan.hosts.ensembles]
-    allowed = tuple(name for spec in specs if not spec.made for name in spec.names)
+    allowed = tuple(name for spec in specs if not spec.provisioned for name in spec.names)
     return msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, allowed=allowed))
 
 
@@ -464,7 +466,7 @@ def _wrong_places(plan: CampaignPlan) -> list[Problem]:
         except UsageError as error:
             problems.append(Problem("hosts", "ensembles", f"{error.what}. {error.remedy}".rstrip(". ")))
             continue
-        if not spec.made:
+        if not spec.provisioned:
             problems += [
                 Problem("hosts", "ensembles", f"{name} is in two of them") for name in spec.names if name in seen
             ]

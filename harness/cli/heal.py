@@ -52,7 +52,7 @@ def heal(
     from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 
     spec = named(words, ssh_config)
-    if spec.made:
+    if spec.provisioned:
         raise UsageError(f"{spec.text}: hosts that are made for a run end with it", remedy="Name hosts that exist.")
 
     def undo(name: str) -> Mapping[str, Mapping[str, str]]:
@@ -84,10 +84,10 @@ def heal(
 
 def named(words: str | None, ssh_config: Path | None) -> HostSpec:
     """The hosts of --hosts, or all that the config names.  Raises UsageError."""
-    from onethrone.harness.hosts.ssh.named import named_hosts
+    from onethrone.harness.hosts.ssh.host_names import host_names
 
     if words:
         return registry.parse(words, ssh_config)
-    if ssh_config and (names := named_hosts(ssh_config)):
+    if ssh_config and (names := host_names(ssh_config)):
         return registry.existing(names, ssh_config)
     raise UsageError("no host is named", remedy="Give --hosts n1,n2,n3, or -F with a config that names hosts.")

@@ -16,7 +16,7 @@ from onethrone.harness.cli.heal import heal, named
 from onethrone.harness.cli.options import SSH, SSH_CONFIG, TRUST
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Provisioner, Standing
+from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Provisioner, RunningHosts
 from onethrone.harness.hosts.ssh import SshTransport
 
 DIRECTORY = click.option("--dir", "directory", type=click.Path(path_type=Path), help="The folder of the hosts' files.")
@@ -132,7 +132,7 @@ def list_(as_json: bool) -> None:
 
 def make(spec: HostSpec, directory: Path, as_json: bool, command: str) -> None:
     """Make standing hosts, and print how to reach and how to end them."""
-    made = registry.up(spec, directory, standing=True, say=_say)
+    made = registry.up(spec, directory, persistent=True, log=_say)
     if as_json:
         click.echo(json.dumps(_facts(made) | {"ephemeral": False}))
         return
@@ -154,7 +154,7 @@ def show(schemes: Sequence[str], as_json: bool, key: str) -> None:
     """Print what is up on this machine."""
     found = standing(schemes)
     if as_json:
-        facts = [_facts(one.hosts) | {"ephemeral": one.ends_with != 0, "users": one.users} for one in found]
+        facts = [_facts(one.hosts) | {"ephemeral": one.owner_pid != 0, "users": one.users} for one in found]
         click.echo(json.dumps({key: facts}))
         return
     for one in found:
@@ -166,7 +166,7 @@ def show(schemes: Sequence[str], as_json: bool, key: str) -> None:
         click.echo("no hosts are up")
 
 
-def standing(schemes: Sequence[str]) -> list[Standing]:
+def standing(schemes: Sequence[str]) -> list[RunningHosts]:
     """All that is up on this machine, of these kinds."""
     return [one for provisioner in _provisioners(schemes) for one in provisioner.list()]
 
@@ -176,7 +176,7 @@ def nothing_here(path: Path, command: str) -> UsageError:
     return UsageError("no hosts are up here", where=str(path), remedy=f"`onethrone {command} list` shows what is up.")
 
 
-def choose(found: Sequence[Standing], command: str) -> Standing:
+def choose(found: Sequence[RunningHosts], command: str) -> RunningHosts:
     """The only one of these.  UsageError when there is none, or a choice."""
     if not found:
         raise UsageError("no hosts are up", remedy=f"`onethrone {command} up` makes some.")
@@ -198,7 +198,7 @@ def _provisioners(schemes: Sequence[str]) -> Iterator[Provisioner]:
             click.echo(f"onethrone: {error}", err=True)
 
 
-def _only_unused(schemes: Sequence[str], command: str) -> Standing:
+def _only_unused(schemes: Sequence[str], command: str) -> RunningHosts:
     found = standing(schemes)
     unused = [one for one in found if not one.users]
     if found and not unused:

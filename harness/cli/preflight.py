@@ -91,7 +91,7 @@ def preflight(
     checks.check(plan, plan_path or "")
     plan = checks.check(plan.replace(name=system_of(plan).profile().name), plan_path or "")
     plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
-    cold = host_spec(plan.hosts).made if cold_start is None else cold_start
+    cold = host_spec(plan.hosts).provisioned if cold_start is None else cold_start
     prepared = flights.prepare(plan, cold_start=cold)
 
     progress = Progress(quiet=quiet)

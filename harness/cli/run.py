@@ -230,7 +230,7 @@ def given_trust(trusted: bool, hosts: str | None, ssh_config: Path | None, syste
     """What the options say about a foreign plan: whether it is trusted, and which of its keys they replace."""
     replaced = ["hosts.ssh_config"] if ssh_config or hosts else []
     if hosts:
-        replaced += ["hosts.make", "hosts.names", *(["hosts.outside"] if provisioners.parse(hosts).made else [])]
+        replaced += ["hosts.make", "hosts.names", *(["hosts.outside"] if provisioners.parse(hosts).provisioned else [])]
     if system and systems.ensembles(system)[0].default:
         replaced += ["system", "hosts.systems"]
     return trust.Trust(trusted, tuple(replaced))

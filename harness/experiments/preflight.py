@@ -33,9 +33,9 @@ from onethrone.harness.runs.dry_run import RUN, system_there
 from onethrone.harness.runs.run import RunOutcome, carry_out
 from onethrone.harness.runs.scheduling import limits_of, value_of
 from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import within
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.wording import listed
 
 FILE = "preflight.json"
 COLD_START, LEADER_CUT = "cold_start", "leader"
@@ -163,11 +163,11 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     promises = [_held(result) for result in verdict.results if result.name not in REPORTED]
     untested = [promise.promise for promise in promises if promise.held == "not tested"]
     if valid is True and untested:
-        summary = f"Every promise that was tested held; not tested: {listed(untested)}"
+        summary = f"Every promise that was tested held; not tested: {join_names(untested)}"
     elif valid is True:
         summary = "Yes: every promise held"
     elif valid is False:
-        summary = f"No: {listed(verdict.broken)} did not hold"
+        summary = f"No: {join_names(verdict.broken)} did not hold"
     else:
         what = [f"{FAULTS[cost.fault][0]}: {_said(cost)}" for cost in doubtful]
         summary = f"Unknown: {[*verdict.reasons, *what][0]}"

@@ -2,8 +2,8 @@
 
 A host is *usable* when a run can be carried out on it at all: SSH, root, Python.  What it lacks beyond that rules out
 some kinds of fault, which are refused at plan time with the reason that was found here
-(`Schedule.refusals(abilities(reports))`).
-Everything is tried out on the host, by the injector's own `nemesis.injector.abilities`, whose source is sent there.
+(`Schedule.refusals(capabilities(reports))`).
+Everything is tried out on the host, by the injector's own `nemesis.injector.capabilities`, whose source is sent there.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from typing import Any, Protocol
 from onethrone.checker.plural import plural
 from onethrone.harness import HostError, UsageError
 from onethrone.harness.common import signals
-from onethrone.harness.hosts import own_clock, root
+from onethrone.harness.hosts import clock_permission, root
 from onethrone.harness.hosts.root import STATE_DIRECTORY
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.connection import SESSIONS_MAX
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.nemesis.faults import KINDS
-from onethrone.nemesis.injector import abilities as probe
+from onethrone.nemesis.injector import capabilities as probe
 
 PYTHON_MIN = (3, 9)
 DISK_FREE_MIN_BYTES = 1 << 30
@@ -66,11 +66,11 @@ class Finding:
 
 @dataclass
 class HostReport:
-    """What was found on one host.  `abilities` say "" where the host is able, otherwise why it is not."""
+    """What was found on one host.  `capabilities` say "" where the host is able, otherwise why it is not."""
 
     host: str
     findings: list[Finding] = field(default_factory=list)
-    abilities: dict[str, str] = field(default_factory=dict)
+    capabilities: dict[str, str] = field(default_factory=dict)
     facts: dict[str, Any] = field(default_factory=dict)
     clock_offset_ns: int | None = None
     clock_error_ns: int | None = None
@@ -128,9 +128,9 @@ def check_host(
     return report
 
 
-def abilities(reports: Sequence[HostReport]) -> Mapping[str, Mapping[str, str]]:
-    """By host and ability: "" where the host is able, otherwise the reason.  What `Schedule.refusals` takes."""
-    return {report.host: report.abilities for report in reports}
+def capabilities(reports: Sequence[HostReport]) -> Mapping[str, Mapping[str, str]]:
+    """By host and capability: "" where the host is able, otherwise the reason.  What `Schedule.refusals` takes."""
+    return {report.host: report.capabilities for report in reports}
 
 
 def _look(remote: Remote, report: HostReport, directory: str) -> None:
@@ -169,22 +169,22 @@ def _look(remote: Remote, report: HostReport, directory: str) -> None:
 
 
 def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, found: _Found) -> None:
-    report.abilities = facts.pop("abilities")
+    report.capabilities = facts.pop("capabilities")
     report.facts = facts
-    for ability, reason in report.abilities.items():
-        kinds = [kind.name for kind in KINDS.values() if kind.needs == ability]
+    for capability, reason in report.capabilities.items():
+        kinds = [kind.name for kind in KINDS.values() if kind.needs == capability]
         if not reason:
-            found("fine", f"{ability} works")
+            found("fine", f"{capability} works")
         elif kinds:
-            basis = {"frames": "tbf", "dup": "nft"}.get(ability, ability)
-            cause = basis if report.abilities[basis] else ability
+            basis = {"frames": "tbf", "dup": "nft"}.get(capability, capability)
+            cause = basis if report.capabilities[basis] else capability
             remedy = _REMEDIES[cause]
             if "not permitted" in reason and cause in _OF_NETWORK:
                 remedy = f"{_IN_CONTAINER}NET_ADMIN."
-            found("lacking", f"no {ability} ({reason}): rules out {', '.join(kinds)}", remedy)
+            found("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", remedy)
         else:
-            found("fine", f"no {ability} ({reason}), which no fault needs")
-    shared = own_clock.why_not(facts)
+            found("fine", f"no {capability} ({reason}), which no fault needs")
+    shared = clock_permission.why_not(facts)
     found("fine", f"no fault can set its clock ({shared})" if shared else "its clock can be set (--allow-host-clock)")
     for tool, package in _PACKAGES.items():
         if not facts["tools"][tool]:

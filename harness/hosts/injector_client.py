@@ -35,11 +35,11 @@ from typing import Any
 
 from onethrone.harness import DeadlinePassed, HostError, unexpected
 from onethrone.harness.common import signals
-from onethrone.harness.hosts.boots import Boots
 from onethrone.harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
+from onethrone.harness.hosts.reboots import Boots
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.nemesis.injector.pace import Pace
+from onethrone.nemesis.injector.deadlines import Pace
 from onethrone.nemesis.injector.relay import NO_INJECTOR
 
 LOG = logging.getLogger(__name__)
@@ -125,14 +125,14 @@ class Injector:
         self.slowness, self._pace = remote.slowness, Pace(remote.slowness, lease_s)
         self.clock = HostClock()
         self.wall_clock = WallClock()
-        self.appeared = (0, 0)
+        self.lines_window_ns = (0, 0)
         """When the lines that are being heard had not appeared in their file yet, and when they had; by the host's
         monotonic clock, in nanoseconds."""
         self.lost = ""
         """Why the host is given up; empty while it is not."""
         self.received: dict[str, int] = {}
         """By stream: how many lines came and were used."""
-        self.away = False
+        self.offline = False
         """Its host stands still, or has no power, as a fault wants it.  However long that lasts, no word of it is
         expected and no channel to it is made: the connection belongs to whoever brings the host back."""
         self.boots = Boots()
@@ -199,7 +199,7 @@ class Injector:
         if process is not None:
             process.close()
         self._serve(archive, deadline_s)
-        self.away = False  # so the thread that reads makes the channel
+        self.offline = False  # so the thread that reads makes the channel
         deadline_s *= self.slowness
         until = time.monotonic() + deadline_s
         while not self.request("ping", 2.0).ok:
@@ -363,7 +363,7 @@ class Injector:
                 if line is not None:
                     self._hear(line)
             except DeadlinePassed:
-                if self.away:
+                if self.offline:
                     self._heard_ns = time.monotonic_ns()
                 if time.monotonic_ns() - self._heard_ns < silent_ns:
                     continue
@@ -381,7 +381,7 @@ class Injector:
         pause_s, login_s = 0.05, self._pace.blocking(self._remote.connect_deadline_s)
         silent = process is not None and time.monotonic_ns() - self._heard_ns > 1e9
         while not self._closing.is_set() and not self.lost:
-            if self.away:
+            if self.offline:
                 self._drop_channel()
                 silent, until = False, time.monotonic() + 2 * self._lease_s
                 self._closing.wait(pause_s)
@@ -455,7 +455,7 @@ class Injector:
         if push["offset"] > expected:
             raise HostError(self.host, f"{stream} leaps from {expected} to {push['offset']}")
         # On a new channel the host does not know it; but these lines come after those before them.
-        self.appeared = (max(push.get("since", 0), self.appeared[0]), push["sent"])
+        self.lines_window_ns = (max(push.get("since", 0), self.lines_window_ns[0]), push["sent"])
         self._use(stream, push["lines"])
         with self._lock:
             self._streams[stream] = (path, push["next"])

@@ -8,7 +8,7 @@ The rules:
 1.  A run's folder belongs to the login user, for files are put there by that user.  Folders above it that were missing
     belong to root, and everybody may enter them.
 2.  Root's files in it are closed to everybody else (the injector has umask 077).  Before files are fetched, the login
-    user gets them (`give`).  They are never opened to others.
+    user gets them (`chown_to_login`).  They are never opened to others.
 3.  Whoever may act as the login user may therefore choose what root runs on this host.  With sudo without a password
     that is so anyway.
 4.  A command as root has its deadline inside sudo: nobody else may end a process of root's.
@@ -90,7 +90,7 @@ class SharedFolder:
                 remedy="Open it (chmod a+x), or choose another one: [hosts] directory in the plan.",
             )
 
-    def give(self) -> None:
+    def chown_to_login(self) -> None:
         """Give all that is in it to the login user, who is about to fetch it.  Raises HostError."""
         if self._privilege:
             self._as_root('chown -R -- "$2" "$1"', self.path, self._uid())
@@ -136,7 +136,7 @@ def rehearse(remote: Remote, privilege: str, directory: str) -> None:
         folder.make()
         remote.put(b"print('it runs')\n", f"{folder.path}/injector/trial.py", deadline_s=DEADLINE_S)
         folder.run('umask 077 && python3 "$1/injector/trial.py" > "$1/said"')
-        folder.give()
+        folder.chown_to_login()
         with tempfile.TemporaryDirectory() as here:
             remote.get(f"{folder.path}/said", Path(here, "said"), deadline_s=DEADLINE_S)
     finally:

@@ -16,7 +16,7 @@ import msgspec
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.common.problems import Problem
-from onethrone.harness.hosts import own_clock
+from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import attach
 from onethrone.harness.plan.hosts import wrong_addresses
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
@@ -24,7 +24,7 @@ from onethrone.harness.plan.toml import did_you_mean, hints_of, refuse, without_
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.base import Checked, System
 from onethrone.harness.systems.running import Attachable
-from onethrone.nemesis.faults import KINDS, apart
+from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.storm import HOST_CLOCK
 
 Server = TypeVar("Server", str, int)
@@ -93,10 +93,10 @@ def _wrong_together(plan: Plan) -> Iterator[str]:
     A given schedule may have none of them.  A simulated run (`lab = N`) can do them all.
     """
     if not plan.nemesis.schedule and not plan.hosts.lab:
-        yield from apart(plan.nemesis.kinds)
+        yield from conflicts(plan.nemesis.kinds)
         for kind in plan.nemesis.kinds:
             if kind in KINDS and KINDS[kind].needs == HOST_CLOCK and not plan.hosts.allow_host_clock:
-                yield f"{kind}: {own_clock.NOT_ALLOWED}"
+                yield f"{kind}: {clock_permission.NOT_ALLOWED}"
 
 
 def _wrong_attach(plan: Plan) -> list[Problem]:

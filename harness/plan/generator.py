@@ -11,7 +11,7 @@ from onethrone.checker import vocabulary
 from onethrone.checker.promises import convergence, stepping_down
 from onethrone.harness import UsageError
 from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, usual
+from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.schedule import Schedule
 
 
@@ -20,7 +20,7 @@ def draw(
     duration_s: float,
     detect_s: float,
     *,
-    abilities: Collection[str],
+    capabilities: Collection[str],
     kinds: Collection[str] = (),
     cannot: Collection[str] = (),
     boot_s: float = 0.0,
@@ -32,22 +32,22 @@ def draw(
 ) -> Schedule:
     """The schedule for a run whose op `run` has this value.
 
-    `abilities` are those of every host, `kinds` those to draw from (empty is the usual ones that hosts can do),
+    `capabilities` are those of every host, `kinds` those to draw from (empty is the usual ones that hosts can do),
     `cannot` kinds that make no sense for the system, `events` those that it reports, for which some faults wait
     (`triggers`).  For `isolate_leader` see `nemesis.storm.draw`.  Raises ScheduleError.
     """
     about = msgspec.convert(run, vocabulary.RunOp)
     if cannot:
-        kinds = [kind for kind in kinds or _able(abilities) if kind not in cannot]
+        kinds = [kind for kind in kinds or _able(capabilities) if kind not in cannot]
     return storm.draw(
         run["seed"],
         len(about.voters),
         duration_s,
-        abilities=abilities,
+        capabilities=capabilities,
         kinds=kinds,
         detect_s=detect_s,
-        act_s=act_s(run),
-        spared=about.quorums().spared(),
+        recovery_s=act_s(run),
+        tolerated_failures=about.quorums().spared(),
         settle_s=storm.SETTLE_S + boot_s,
         restart_s=restart_s,
         lasting=lasting,
@@ -75,5 +75,5 @@ def check_events(schedule: Schedule, events: Collection[str], where: str) -> Non
             )
 
 
-def _able(abilities: Collection[str]) -> list[str]:
-    return [kind for kind in usual() if not KINDS[kind].needs or KINDS[kind].needs in abilities]
+def _able(capabilities: Collection[str]) -> list[str]:
+    return [kind for kind in default_kinds() if not KINDS[kind].needs or KINDS[kind].needs in capabilities]

@@ -46,13 +46,14 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     allowed: tuple[str, ...] = ()
     """The hosts that faults may hit though Onethrone did not make them (`harness.runs.consent`)."""
     allow_host_clock: bool = False
-    """Whether faults may set the hosts' own clocks (`harness.hosts.own_clock`)."""
+    """Whether faults may set the hosts' own clocks (`harness.hosts.clock_permission`)."""
     network: str = ""
     """The network in which hosts reach each other, as "10.99.0.0/24"; empty: it is found by trying."""
     addresses: dict[str, str] = msgspec.field(default_factory=dict)
     """By host, the address that its peers use; of a host that is not in it, `network` says."""
     outside: str = ""
-    """The command that has power over whole hosts that exist (`harness.hosts.outside.command`); empty: nobody has."""
+    """The command that has power over whole hosts that exist (`harness.hosts.power_command.client`); empty: nobody
+    has."""
     ssh: SshTransport = "paramiko"
     """Whose connections are used: paramiko's, or OpenSSH's own for configs of which paramiko cannot do everything."""
     directory: str = STATE_DIRECTORY
@@ -93,13 +94,15 @@ def on_hosts(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:
     """The same plan, with the hosts of `spec`.  Hosts that are made get their addresses from who makes them."""
     return msgspec.structs.replace(
         hosts,
-        network="" if spec.made else hosts.network,
-        addresses={} if spec.made else {name: one for name, one in hosts.addresses.items() if name in spec.names},
-        outside="" if spec.made else hosts.outside,
+        network="" if spec.provisioned else hosts.network,
+        addresses={}
+        if spec.provisioned
+        else {name: one for name, one in hosts.addresses.items() if name in spec.names},
+        outside="" if spec.provisioned else hosts.outside,
         allow_host_clock=hosts.allow_host_clock and spec.names == hosts.names,
-        make=spec.text if spec.made else "",
+        make=spec.text if spec.provisioned else "",
         lab=0,
-        names=() if spec.made else spec.names,
+        names=() if spec.provisioned else spec.names,
         ssh_config=str(spec.ssh_config or ""),
     )
 

@@ -23,7 +23,7 @@ from onethrone.harness.common import files
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.replay.server import JOURNAL, Difference, Records, Replayed, replay_host
-from onethrone.nemesis.wording import listed
+from onethrone.nemesis.formatting import join_names
 from onethrone.node.agent import agent
 
 EVENTS = "events.jsonl"
@@ -78,7 +78,7 @@ class Replay:
         shown += ["", self._sentence()]
         if self.verdict is not None:
             same = f", the same {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
-            others = f" and the recorded ones of {listed([*self.without])}" if self.without else ""
+            others = f" and the recorded ones of {join_names([*self.without])}" if self.without else ""
             shown.append(f"Judged again, from the repeated transitions{others}{same}: {self.verdict.summary}")
             if self.verdict_same is False:
                 shown.append("That is NOT the verdict on the recorded transitions.")

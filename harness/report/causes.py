@@ -20,7 +20,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness.report.faults import FaultRow
 from onethrone.harness.report.formatting import timestamp, visible
 from onethrone.harness.report.lanes import ESTABLISHED, Lane
-from onethrone.nemesis.wording import listed
+from onethrone.nemesis.formatting import join_names
 
 NAMED_MAX = 3
 """Maximum number of servers, and of faults, that a cause describes."""
@@ -58,7 +58,7 @@ class Causes:
         named = [f"{fault.id} ({fault.briefly()})" for fault, since, until in spans if since <= at <= until]
         if len(named) > NAMED_MAX:
             named[NAMED_MAX:] = [plural(len(named) - NAMED_MAX, "more fault")]
-        return listed(named) if named else "no fault"
+        return join_names(named) if named else "no fault"
 
     def _no_quorum(self, violation: Row, lanes: list[Lane]) -> dict[str, Any]:
         faults = self._in_force(violation["since"])
@@ -73,7 +73,7 @@ class Causes:
             lanes = [lane for lane in lanes if lane.host not in joined]
             if not lanes:
                 return {}
-            first = f"{listed([lane.host for lane in lanes])} did not follow {leader}, the leader of epoch {epoch}."
+            first = f"{join_names([lane.host for lane in lanes])} did not follow {leader}, the leader of epoch {epoch}."
         else:
             first = f"None of these servers was an established leader, under {self._in_force(violation['time'])}."
         each = [_attempts(lane, violation) for lane in lanes[:NAMED_MAX]]

@@ -12,8 +12,8 @@ from typing import Any
 from onethrone.checker.history import Op
 from onethrone.harness.report.formatting import compact, mapping, stat, texts, visible
 from onethrone.nemesis.faults import KINDS
-from onethrone.nemesis.targets import WORDS
-from onethrone.nemesis.wording import after_event, listed
+from onethrone.nemesis.formatting import describe_trigger, join_names
+from onethrone.nemesis.targets import TARGETS
 
 _KNOWN = {
     "fault", "step", "hosts", "effects", "evidence", "began", "done", "time", "grudge", "links", "in_place_ms",
@@ -59,7 +59,7 @@ class FaultRow:
     def group(self) -> str:
         """cut, down, paused, clock, poor or other."""
         if self.kind in KINDS:
-            return KINDS[self.kind].look
+            return KINDS[self.kind].style
         named = [_EFFECTS[name] for effect in self.effects for name in effect if name in _EFFECTS]
         return named[0] if named else "other"
 
@@ -82,7 +82,7 @@ class FaultRow:
         few = self.links.get(many[0], [])
         if cut != {link for a in few for b in many for link in ((a, b), (b, a))}:
             return ""
-        return f"{listed(few)} {'is' if len(few) == 1 else 'are'} cut off from {listed(many)}"
+        return f"{join_names(few)} {'is' if len(few) == 1 else 'are'} cut off from {join_names(many)}"
 
     def briefly(self) -> str:
         """`kill of n1`, `clock jump of n2`, or `partition: n3 is cut off from n1 and n2`."""
@@ -90,7 +90,7 @@ class FaultRow:
 
     def name(self) -> str:
         """The kind of fault and its targets."""
-        return f"{self.kind} {self.change}".strip() + (f" of {listed(self.targets)}" if self.targets else "")
+        return f"{self.kind} {self.change}".strip() + (f" of {join_names(self.targets)}" if self.targets else "")
 
     def says(self) -> str:
         """The fault in one line: `partition isolate of n4 (leader): n4 is cut off from n1 and n2`."""
@@ -157,7 +157,7 @@ class Faults:
         fault.params = ", ".join(" ".join(stat(k, v)) for k, v in params.items() if v is not None)
         fault.evidence = _by_host(value.get("evidence")) or fault.evidence
         if isinstance(value.get("trigger"), dict):
-            fault.aim += f", {after_event(value['trigger'], targets, value.get('late_ms'))}"
+            fault.aim += f", {describe_trigger(value['trigger'], targets, value.get('late_ms'))}"
             if op.type == "invoke":
                 fault.outcome, fault.error = "unknown", ""
         if op.error:
@@ -186,7 +186,7 @@ class Faults:
 
 def _chosen(reason: str) -> str:
     """Why the targets were chosen: the word that the fault was aimed by, or a phrase if that word fitted nobody."""
-    return f" ({reason})" if reason in WORDS else f", aimed at {reason}"
+    return f" ({reason})" if reason in TARGETS else f", aimed at {reason}"
 
 
 def _by_host(evidence: Any) -> list[tuple[str, str]]:

@@ -23,7 +23,7 @@ from onethrone.harness.report.narrative import story
 from onethrone.harness.report.page import began
 from onethrone.harness.report.violations import PROMISES
 from onethrone.harness.results import packed, version
-from onethrone.nemesis.wording import listed
+from onethrone.nemesis.formatting import join_names
 
 PROOFS_MAX = 10
 """Maximum number of ops that are quoted."""
@@ -42,7 +42,7 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
     if broken is not None:
         parts.append(f"**What happened:** {text(story(read(path), verdict, broken.promise))}")
         others = [f"{name} ({_times(verdict, name)})" for name in verdict.broken if name != broken.promise]
-        parts += [f"**Also broken:** {text(listed(others))}."] if others else []
+        parts += [f"**Also broken:** {text(join_names(others))}."] if others else []
     elif verdict.reasons:
         parts.append("\n".join(f"- {text(reason)}" for reason in verdict.reasons))
     parts.append(again(path))
@@ -66,11 +66,11 @@ def again(path: Path) -> str:
 def _about(broken: Violation | None) -> list[tuple[str, str]]:
     if broken is None:
         return []
-    faults = [f"{fault['f']} of {listed([str(host) for host in fault['hosts']])}" for fault in broken.faults]
+    faults = [f"{fault['f']} of {join_names([str(host) for host in fault['hosts']])}" for fault in broken.faults]
     return [
         ("Promise", PROMISES.get(broken.promise, "")),
         ("When", f"{broken.time / 1e9:.3f} s after the run began"),
-        ("Servers", listed(broken.servers)),
+        ("Servers", join_names(broken.servers)),
         *([("Faults then", "; ".join(faults))] if faults else []),
     ]
 

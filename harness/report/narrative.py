@@ -16,7 +16,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.promises.base import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.nemesis.faults import KINDS
-from onethrone.nemesis.wording import after_event, listed
+from onethrone.nemesis.formatting import describe_trigger, join_names
 
 TOLD_MAX = 40
 """A longer story is told by its beginning and its end."""
@@ -98,10 +98,10 @@ def fault_in_words(name: str, value: Mapping[str, Any]) -> str:
     hosts, begins = [str(host) for host in value.get("hosts") or ()], value.get("step") == "start"
     kind = KINDS.get(name)
     if kind is None:  # the history is of a program with other kinds
-        told = f"{name} of {listed(hosts)} {'begins' if begins else 'is over'}"
+        told = f"{name} of {join_names(hosts)} {'begins' if begins else 'is over'}"
     else:
-        told = kind.tell(begins, hosts, value)
+        told = kind.describe(begins, hosts, value)
     trigger = value.get("trigger")
     if not begins or not isinstance(trigger, dict):
         return told
-    return f"{told} {after_event(trigger, hosts, value.get('late_ms'))}"
+    return f"{told} {describe_trigger(trigger, hosts, value.get('late_ms'))}"

@@ -23,7 +23,7 @@ from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.base import Command, Ensemble, Place
 from onethrone.harness.systems.running import Attachable
-from onethrone.nemesis.wording import listed
+from onethrone.nemesis.formatting import join_names
 
 LOG = logging.getLogger("onethrone.fleet")
 
@@ -54,7 +54,7 @@ def _address(host: str, configured: str, hosts: Cluster) -> str:
         return own[0]
     if not {*known} & {*own}:
         raise UsageError(
-            f"{host}: its server is configured at {configured}, and the host has {listed(list(own))}",
+            f"{host}: its server is configured at {configured}, and the host has {join_names(list(own))}",
             where="[attach]",
             remedy="See that the OpenSSH config leads to the right host.",
         )

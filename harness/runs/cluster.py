@@ -5,7 +5,7 @@
         hosts.addresses["n1"]                  # ('10.42.0.1',)
 
 The first address of a host is the one that goes into the servers' configuration; packets between hosts are told apart
-by all of them (`harness.hosts.reach`).
+by all of them (`harness.hosts.reachability`).
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from pathlib import Path
 from onethrone.harness import UnusableHosts
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts import own_clock, reach, root
+from onethrone.harness.hosts import clock_permission, reachability, root
 from onethrone.harness.hosts.check import HostReport, check_hosts
-from onethrone.harness.hosts.outside import command
+from onethrone.harness.hosts.power_command import client
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts, Outside
-from onethrone.harness.hosts.reach import Reach
+from onethrone.harness.hosts.provision.base import Hosts, PowerCommand
+from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec
@@ -35,14 +35,15 @@ from onethrone.harness.systems.base import ServerPort
 
 @dataclass(frozen=True)
 class Cluster:
-    """Hosts that are up and connected.  `abilities`: by host and ability, "" or the reason why it is not there."""
+    """Hosts that are up and connected.  `capabilities`: by host and capability, "" or the reason why it is not
+    there."""
 
     remotes: dict[str, Remote]
     addresses: Mapping[str, tuple[str, ...]]
-    abilities: Mapping[str, Mapping[str, str]]
+    capabilities: Mapping[str, Mapping[str, str]]
     privilege: dict[str, str]
     """What a command on the host begins with to run as root: "" or "sudo -n "."""
-    outside: Outside | None = None
+    power_command: PowerCommand | None = None
     """Who has power over whole hosts."""
     keep: bool = False
     """Whether the run's files stay on the hosts."""
@@ -58,7 +59,7 @@ def cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[C
     consent.check(plan.hosts)
     spec = host_spec(plan.hosts)
     with contextlib.ExitStack() as stack:
-        if spec.made:
+        if spec.provisioned:
             progress.log(f"making {spec.text}")
         made = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
         progress.log(f"checking {', '.join(made.names)}")
@@ -68,21 +69,23 @@ def cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[C
         ports = () if plan.attach.wanted else system_of(plan).profile().ports  # of servers that run, they are in use
         found = _reach(remotes, made, plan.hosts, ports, privilege)
         found.refuse()
-        outside = Outside(tuple(shlex.split(plan.hosts.outside))) if plan.hosts.outside else made.outside
+        power_command = (
+            PowerCommand(tuple(shlex.split(plan.hosts.outside))) if plan.hosts.outside else made.power_command
+        )
         able = {
             report.host: {
-                **report.abilities,
-                **own_clock.abilities(report.facts, plan.hosts.allow_host_clock),
-                **command.abilities(outside, report.host),
+                **report.capabilities,
+                **clock_permission.capabilities(report.facts, plan.hosts.allow_host_clock),
+                **client.capabilities(power_command, report.host),
             }
             for report in reports
         }
-        yield Cluster(remotes, found.addresses, able, privilege, outside, keep)
+        yield Cluster(remotes, found.addresses, able, privilege, power_command, keep)
 
 
 def check_together(
     made: Hosts, plan: HostsPlan, ports: Sequence[ServerPort], *, accept_new: bool = False
-) -> tuple[list[HostReport], Reach]:
+) -> tuple[list[HostReport], Reachability]:
     """What `cluster` finds out about hosts, each for itself and between those that can be used."""
     reports = check_hosts(made.names, made.ssh_config, plan.ssh, accept_new=accept_new, directory=plan.directory)
     usable = [report.host for report in reports if report.usable]
@@ -110,8 +113,8 @@ def _reach(
     plan: HostsPlan,
     ports: Sequence[ServerPort],
     privilege: Mapping[str, str],
-) -> Reach:
-    return reach.look(remotes, made, ports, privilege, network=plan.network, given=plan.addresses)
+) -> Reachability:
+    return reachability.probe(remotes, made, ports, privilege, network=plan.network, given=plan.addresses)
 
 
 def _refuse_unusable(reports: Sequence[HostReport]) -> None:

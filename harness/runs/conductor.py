@@ -1,13 +1,13 @@
-"""Drives the conductor (`nemesis.conductor`) on hosts: its times, its threads, and what it writes.
+"""Drives the conductor (`nemesis.scheduler`) on hosts: its times, its threads, and what it writes.
 
 The conductor's calls and the ops that follow from them are made under one lock, so that the history's order is the
 order of the conductor's decisions.  Orders are sent by the threads of a pool that is as large at the end of the night
 as at its beginning; a host that does not answer occupies one of them until the deadline.
 
-A fault that is due waits for servers to rejoin (`Conductor.awaited`), and the rest of the schedule comes later by as
-much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of the schedule.  A
-server that misses its deadline is not waited for again, and faults that would exceed the limit with it are refused.
-The schedule ends at once when a fault cannot be undone.
+A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
+comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of
+the schedule.  A server that misses its deadline is not waited for again, and faults that would exceed the limit with it
+are refused.  The schedule ends at once when a fault cannot be undone.
 """
 
 from __future__ import annotations
@@ -29,27 +29,27 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.watch.status import PHASES
-from onethrone.nemesis.conductor import (
+from onethrone.nemesis.faults import Fault, Request, Resolved, When
+from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
+from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.scheduler import (
     ARM,
     START,
     STOP,
     Arm,
-    Conductor,
+    Commands,
     Dispatch,
-    Due,
     HostAnswer,
-    Note,
+    NemesisScheduler,
+    RecordOp,
     Retry,
     StopAfter,
-    ToDo,
+    TimelineEntry,
     UndoFailure,
 )
-from onethrone.nemesis.faults import Fault, Order, Resolved, When
-from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
-from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.storm import ISOLATE
 from onethrone.nemesis.targets import View
-from onethrone.nemesis.wording import listed
 
 LOG = logging.getLogger("onethrone.nemesis")
 
@@ -59,9 +59,9 @@ STEP_DEADLINE_S = 20.0
 REJOIN_POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined."""
 
-SendAll = Callable[[Mapping[str, Order], float], Mapping[str, Answer]]
+SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 """Sends each host its order, all at once, and returns what each answered within the deadline (s) for its speed."""
-SendArmed = Callable[[Mapping[str, Order], When, threading.Event], Mapping[str, Answer]]
+SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str, Answer]]
 """Sends each host an order that waits for an event, and returns when one has done it, or the run is over."""
 Step = Dispatch | Arm | Retry | StopAfter
 
@@ -88,7 +88,7 @@ class ConductorOnHosts:
         `detect_s` is how long the system takes to notice a lost peer.  For that long after a fault, a server that was
         hit counts as down whatever it reported last: it may be about to find that it was dropped.
         """
-        self._conductor = Conductor(schedule, limits)
+        self._conductor = NemesisScheduler(schedule, limits)
         self._schedule = schedule
         self._send_all = send_all
         self._arm = arm
@@ -132,7 +132,7 @@ class ConductorOnHosts:
             finally:
                 self._over.set()
                 with self._noted("the end"):
-                    self._begin(pool, self._decided(self._conductor.take_back))
+                    self._begin(pool, self._decided(self._conductor.undo_all))
 
     def _ends_within(self, wait_s: float) -> bool:
         """Waits this long, unless the schedule has to end early; returns whether it has to."""
@@ -142,12 +142,12 @@ class ConductorOnHosts:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
         if not (awaited := self._awaited()):
             return 0.0
-        self._progress.log(f"the next fault waits for {listed(sorted(awaited))} to be back")
+        self._progress.log(f"the next fault waits for {join_names(sorted(awaited))} to be back")
         began, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_left_s)
         while (awaited := self._awaited()) and not self._ends_within(REJOIN_POLL_S):
             if time.monotonic() - began > deadline_s:
                 self._overdue |= awaited
-                late = listed(sorted(awaited))
+                late = join_names(sorted(awaited))
                 self._progress.log(
                     f"{late} did not rejoin within {deadline_s:.0f} s; faults over the limit are skipped"
                 )
@@ -158,8 +158,8 @@ class ConductorOnHosts:
     def _awaited(self) -> set[str]:
         with self._lock:
             view = self._view()
-            self._overdue &= view.absent.union(self._conductor.awaited(view))
-            return self._conductor.awaited(view) - self._overdue
+            self._overdue &= view.absent.union(self._conductor.servers_to_await(view))
+            return self._conductor.servers_to_await(view) - self._overdue
 
     def _settled(self, deadline_s: float) -> float:
         """Waits until every server follows one leader; returns how long that took, in seconds."""
@@ -168,7 +168,7 @@ class ConductorOnHosts:
             self._progress.log(f"not every server follows one leader after {deadline_s:g} s; going on")
         return time.monotonic() - began
 
-    def _await_leader(self, due: Due) -> float:
+    def _await_leader(self, due: TimelineEntry) -> float:
         """Before the leader is cut off for act one, waits until there is one; returns how long that took, in seconds.
 
         That cut is the run's test of `stepping-down`, and the last bout may have left an election unfinished.
@@ -182,9 +182,9 @@ class ConductorOnHosts:
         self._observer.wait(lambda seen: seen.view().leader is not None, schedule.everyone_at_s - due.at_s)
         return time.monotonic() - began
 
-    def _due(self, pool: ThreadPoolExecutor, due: Due) -> None:
+    def _due(self, pool: ThreadPoolExecutor, due: TimelineEntry) -> None:
         with contextlib.nullcontext() if due.fault is None else self._noted(f"{due.fault.id} {due.fault.kind}"):
-            self._begin(pool, self._decided(lambda: self._conductor.due(due, self._view())))
+            self._begin(pool, self._decided(lambda: self._conductor.on_due(due, self._view())))
 
     def _view(self) -> View:
         now = time.monotonic()
@@ -196,12 +196,12 @@ class ConductorOnHosts:
         for step in steps:
             pool.submit(self._carry_out, step)
 
-    def _decided(self, decide: Callable[[], ToDo]) -> list[Step]:
+    def _decided(self, decide: Callable[[], Commands]) -> list[Step]:
         """The steps that the conductor decided on.  Its notes are in the history when this returns."""
         with self._lock:
             todo = decide()
             self._observer.faults_in_force = self._conductor.active
-            notes = [what for what in todo if isinstance(what, Note)]
+            notes = [what for what in todo if isinstance(what, RecordOp)]
             given_up = self._track_stops(notes)
             for note in notes:
                 self._record.note(note.process, note.type, note.f, note.value, error=note.error, at=note.at)
@@ -209,9 +209,9 @@ class ConductorOnHosts:
             self._progress.log(words)
         for failure in given_up:
             self._progress.log(f"{failure.message}; no more faults are injected")
-        return [what for what in todo if not isinstance(what, Note)]
+        return [what for what in todo if not isinstance(what, RecordOp)]
 
-    def _track_stops(self, notes: list[Note]) -> list[UndoFailure]:
+    def _track_stops(self, notes: list[RecordOp]) -> list[UndoFailure]:
         """Takes note of the stops that were answered.  Returns those that have just failed for the last time."""
         for note in notes:
             if note.resolved is not None and note.type != "invoke" and note.value["step"] == STOP:
@@ -239,14 +239,14 @@ class ConductorOnHosts:
                 else:
                     if isinstance(step, StopAfter):
                         self._over.wait(step.for_s)
-                    steps += self._decided(lambda: self._conductor.again(fault.id))
+                    steps += self._decided(lambda: self._conductor.on_timer(fault.id))
 
-    def _armed(self, arm: Arm) -> Callable[[], ToDo]:
+    def _armed(self, arm: Arm) -> Callable[[], Commands]:
         """Waits for the event, and returns how to ask the conductor what to do about the answers."""
         fault, origin_ns = arm.fault, self._record.origin_ns
         assert self._arm is not None
         assert fault.when is not None
-        own = {host: resolved.orders(self._addresses) for host, resolved in arm.hosts.items() if resolved is not None}
+        own = {host: resolved.requests(self._addresses) for host, resolved in arm.hosts.items() if resolved is not None}
         orders = {host: own.get(host, {}).get(host, {"do": "ping", "fault": fault.id}) for host in arm.hosts}
         asked_ns = time.monotonic_ns() - origin_ns
 
@@ -259,12 +259,12 @@ class ConductorOnHosts:
         arm_hosts, when = self._arm, fault.when
         answers = self._asked(fault, orders, lambda: arm_hosts(orders, when, self._disarm))
         heard = {host: found(answer) for host, answer in answers.items()}
-        return lambda: self._conductor.reported(fault.id, heard, self._view())
+        return lambda: self._conductor.on_trigger(fault.id, heard, self._view())
 
-    def _sent(self, send: Dispatch) -> Callable[[], ToDo]:
+    def _sent(self, send: Dispatch) -> Callable[[], Commands]:
         """Sends, and returns how to ask the conductor what to do about the answers."""
         resolved, origin_ns = send.resolved, self._record.origin_ns
-        orders = resolved.orders(self._addresses) if send.step == START else resolved.undo(self._addresses)
+        orders = resolved.requests(self._addresses) if send.step == START else resolved.undo(self._addresses)
         orders = {host: order for host, order in orders.items() if host not in send.done}
         asked_ns = time.monotonic_ns()
         answers = self._asked(resolved.fault, orders, lambda: self._send_all(orders, STEP_DEADLINE_S))
@@ -280,10 +280,10 @@ class ConductorOnHosts:
             )
             for host, answer in answers.items()
         }
-        return lambda: self._conductor.answered(resolved.fault.id, found, took_ms)
+        return lambda: self._conductor.on_answers(resolved.fault.id, found, took_ms)
 
     def _asked(
-        self, fault: Fault, orders: Mapping[str, Order], ask: Callable[[], Mapping[str, Answer]]
+        self, fault: Fault, orders: Mapping[str, Request], ask: Callable[[], Mapping[str, Answer]]
     ) -> Mapping[str, Answer]:
         try:
             return ask()
@@ -305,7 +305,7 @@ class ConductorOnHosts:
         self.errors.append(f"{what}: {unexpected(error)}")
 
 
-def _words(note: Note) -> str:
+def _words(note: RecordOp) -> str:
     """The note for the progress on the terminal; "" where there is nothing to say."""
     resolved, step = note.resolved, note.value.get("step")
     if resolved is None:
@@ -324,7 +324,7 @@ def _words(note: Note) -> str:
     return f"{resolved.fault.id} {_in_words(resolved)}: not in effect: {note.error}"
 
 
-def _about_arm(note: Note) -> str:
+def _about_arm(note: RecordOp) -> str:
     short = f"{note.value['fault']} {note.f}"
     if note.type == "invoke":
         return f"{short} waits for the event {note.value['when']['event']!r}"

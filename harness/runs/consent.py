@@ -21,7 +21,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.base import HostSpec
 from onethrone.harness.plan.hosts import HostsPlan, host_spec
-from onethrone.nemesis.wording import listed
+from onethrone.nemesis.formatting import join_names
 
 OPTION = "--yes-i-own-these-hosts"
 
@@ -29,7 +29,7 @@ OPTION = "--yes-i-own-these-hosts"
 def with_consent(hosts: HostsPlan, given: bool) -> HostsPlan:
     """The plan's hosts, all of them allowed if their owner says so with the command.  Raises UsageError without."""
     if given:
-        hosts = msgspec.structs.replace(hosts, allowed=() if (spec := host_spec(hosts)).made else spec.names)
+        hosts = msgspec.structs.replace(hosts, allowed=() if (spec := host_spec(hosts)).provisioned else spec.names)
     check(hosts)
     return hosts
 
@@ -45,7 +45,7 @@ def check_all(ensembles: Iterable[HostsPlan]) -> None:
     if strangers:
         names = ", ".join(f'"{name}"' for name in strangers)
         raise UsageError(
-            f"hosts: faults would hit {listed(strangers)}, which Onethrone did not make",
+            f"hosts: faults would hit {join_names(strangers)}, which Onethrone did not make",
             remedy=f"If you may break them, add {OPTION}, or write allowed = [{names}] under [hosts] in the plan.",
         )
 
@@ -54,7 +54,7 @@ def _strangers(hosts: HostsPlan) -> list[str]:
     """Those that nobody allowed."""
     spec = host_spec(hosts)
     strangers = [name for name in spec.names if name not in hosts.allowed]
-    return [] if spec.made or not strangers or _made_here(spec) else strangers
+    return [] if spec.provisioned or not strangers or _made_here(spec) else strangers
 
 
 def _made_here(spec: HostSpec) -> bool:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.checker.plural import plural
-from onethrone.harness.hosts import reach
+from onethrone.harness.hosts import reachability
 from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
@@ -24,11 +24,12 @@ from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.base import Asked, Ensemble, Place, Prepared, System, events_of
 from onethrone.nemesis import grudges, storm
 from onethrone.nemesis.faults import KINDS, Fault
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
-from onethrone.nemesis.wording import listed
 
 USUAL = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.DUP)
-"""Abilities that most hosts have.  What these hosts have shows when a run tries, also for kinds that are asked for."""
+"""Capabilities that most hosts have.  What these hosts have shows when a run tries, also for kinds that are asked
+for."""
 RUN = "RUN"
 """Stands for the name of the run's folder."""
 FOREIGN = f"You did not make this run here. Nothing of this was run, and a real run needs {trust.OPTION}."
@@ -53,8 +54,8 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
         generator.check_events(given, events_of(system), plan.nemesis.schedule)
     kinds = plan.nemesis.kinds if given is None else [fault.kind for fault in given.faults]
     assumed = dict.fromkeys([*USUAL, *(KINDS[kind].needs for kind in kinds)], "")
-    abilities = scheduling.usable(dict.fromkeys(ensemble.places, assumed), system)
-    schedule, over_limits = scheduling.choose(plan, system, ensemble, abilities, given)
+    capabilities = scheduling.usable(dict.fromkeys(ensemble.places, assumed), system)
+    schedule, over_limits = scheduling.choose(plan, system, ensemble, capabilities, given)
     brought = _brought(trust.brought_by(tomllib.loads(plan.to_toml())), Path(), foreign)
     lines = [*brought, *_on_hosts(plan, system, ensemble, directory), "", *_in_time(schedule)]
     if left_out or over_limits:
@@ -89,13 +90,13 @@ def system_there(plan: Plan, directory: str, *, connect: bool = True) -> tuple[S
         ensemble = ensemble_of(plan, {name: Place(name, sid, "", directory) for sid, name in enumerate(spec.names, 1)})
         return system_of(plan, ensemble), ensemble
     with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
-        addresses = {name: reach.own_addresses(remote) for name, remote in remotes.items()}
+        addresses = {name: reachability.own_addresses(remote) for name, remote in remotes.items()}
         return attach(plan, Cluster(remotes, addresses, {}, privilege), directory)
 
 
 def _on_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
     spec = host_spec(plan.hosts)
-    if spec.made:
+    if spec.provisioned:
         yield f"{spec.text} is made on this machine, and removed at the end."
     for name in ensemble.places:
         yield f"{name}:"
@@ -107,7 +108,7 @@ def _on_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) ->
             yield "  looks for the server of [attach], follows its log, and starts it again after each fault"
         else:
             ports = [str(port.number) for port in system.profile().ports]
-            listens = f", which listens on {listed(ports)}" if ports else ""
+            listens = f", which listens on {join_names(ports)}" if ports else ""
             yield f"  starts a server as root{listens}: {_one_line(system.life().command(name).argv)}"
             yield from _other_commands(system, name, first=name == spec.names[0])
         if name in plan.nemesis.never:
@@ -134,7 +135,7 @@ def _attached(system: AttachedSystem, name: str) -> Iterator[str]:
     if server["start"]:
         yield f"  when the fault is over: {_shown(server['start'])}"
     for kinds, why in _refused(system, name):
-        yield f"  never does {listed(kinds)}: {why}"
+        yield f"  never does {join_names(kinds)}: {why}"
 
 
 def _shown(command: Sequence[str]) -> str:

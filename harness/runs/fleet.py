@@ -31,7 +31,7 @@ from onethrone.checker.history.op import NO_OP, Op, decode, encode
 from onethrone.checker.vocabulary import RunOp, ValueProblem
 from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, HostError, unexpected
 from onethrone.harness.common import signals
-from onethrone.harness.hosts import boots, data_folder, leftovers
+from onethrone.harness.hosts import data_folder, leftovers, reboots
 from onethrone.harness.hosts.host_clock import TimeUnknown
 from onethrone.harness.hosts.injector_client import ARCHIVE, STOOD_STILL, Answer, Line
 from onethrone.harness.hosts.injectors import Injectors
@@ -63,8 +63,8 @@ from onethrone.harness.systems.base import (
     events_of,
 )
 from onethrone.harness.systems.unreadable_log import sample_of
-from onethrone.nemesis.faults import Order, When
-from onethrone.nemesis.kinds.base import OUTSIDE
+from onethrone.nemesis.faults import Request, When
+from onethrone.nemesis.kinds.base import POWER_COMMAND
 
 LOG = logging.getLogger("onethrone.fleet")
 
@@ -204,7 +204,9 @@ class Fleet:
         may be slow or fail.  Raises HostError."""
         assert isinstance(self._life, WithData)
         directory, data = self._directory, self._life.data
-        orders = {name: Order(do="mount", path=f"{directory}/{data(name)}", mapped=mapped) for name in self._injectors}
+        orders = {
+            name: Request(do="mount", path=f"{directory}/{data(name)}", mapped=mapped) for name in self._injectors
+        }
         self._order_all(orders, deadline_s)
 
     def start_servers(self, deadline_s: float) -> None:
@@ -218,7 +220,7 @@ class Fleet:
         for name, injector in self._injectors.items():
             injector.tail(EVENTS, f"{self._directory}/{self._follows[name].path}")
 
-    def _order_all(self, orders: Mapping[str, Order], deadline_s: float) -> None:
+    def _order_all(self, orders: Mapping[str, Request], deadline_s: float) -> None:
         for answer in self._injectors.send_all(orders, deadline_s).values():
             answer.expect()
 
@@ -237,7 +239,7 @@ class Fleet:
 
     def _server(self, name: str) -> dict[str, Any]:
         command = self._life.command(name)
-        bendable = not self._hosts.abilities[name].get("faketime", "unknown")
+        bendable = not self._hosts.capabilities[name].get("faketime", "unknown")
         server: dict[str, Any] = {
             "argv": list(command.argv),
             "cwd": command.cwd,
@@ -264,13 +266,13 @@ class Fleet:
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 
-    def send_all(self, orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
-        if any(order.get("by") == OUTSIDE for order in orders.values()):
+    def send_all(self, orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        if any(order.get("by") == POWER_COMMAND for order in orders.values()):
             return self._whole.send_all(orders)
         self._bent |= {host for host, order in orders.items() if order["do"] in CLOCKS}
         return self._injectors.send_all(orders, deadline_s)
 
-    def arm(self, orders: Mapping[str, Order], when: When, over: threading.Event) -> dict[str, Answer]:
+    def arm(self, orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, Answer]:
         """Each host has to carry out its order when its server reports the event; see `Injectors.send_armed`."""
         self._bent |= {host for host, order in orders.items() if order["do"] in CLOCKS}
         bounds = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
@@ -285,15 +287,15 @@ class Fleet:
         self._observer.report(host, "stopped", {"how": "power"}, controller_ns=time.monotonic_ns())
 
     def _ends(self, host: str) -> str:
-        return boots.ends_of(self._folders[host], self._life.logs(host))
+        return reboots.ends_of(self._folders[host], self._life.logs(host))
 
     def _revive(self, host: str, ends: str) -> None:
         """It has power again: start its injector and its server anew when it has booted.  Raises HostError."""
         path = f"{self._directory}/{self._follows[host].path}"
-        kept = {EVENTS: boots.await_boot(self._hosts.remotes[host], self._folders[host], path, ends)}
+        kept = {EVENTS: reboots.await_boot(self._hosts.remotes[host], self._folders[host], path, ends)}
         self._put_files(host)
         self._injectors.start_again(host, kept)
-        self._injectors[host].request("start", boots.DEADLINE_S, server=self._server(host), booted=True).expect()
+        self._injectors[host].request("start", reboots.DEADLINE_S, server=self._server(host), booted=True).expect()
 
     # ---- what hosts say ----------------------------------------------------------------------------------------------
 
@@ -388,7 +390,7 @@ class Fleet:
             return at.host_ns, at.error_ns
         injector = self._injectors[host]
         if host in self._bent or at.wall_ns is None:
-            since, until = max(injector.appeared[0], injector.clock.first or 0), injector.appeared[1]
+            since, until = max(injector.lines_window_ns[0], injector.clock.first or 0), injector.lines_window_ns[1]
             wall_ns, error_ns = (since + until) // 2, (until - since + 1) // 2 + at.error_ns
         else:
             wall_ns, error_ns = injector.wall_clock.to_host_time(at.wall_ns, at.error_ns)
@@ -493,7 +495,7 @@ class Fleet:
         kept = {host: folder / "data" for host, folder in folders.items()}
 
         def fetch(name: str) -> None:
-            self._folders[name].give()
+            self._folders[name].chown_to_login()
             if folder := life.remains(name):
                 data_folder.fetch(self._hosts.remotes[name], f"{self._directory}/{folder}", kept[name], deadline_s)
 
@@ -515,7 +517,7 @@ class Fleet:
         problems: list[str] = []
 
         def fetch(name: str) -> None:
-            self._folders[name].give()
+            self._folders[name].chown_to_login()
             for log in self._life.logs(name):
                 left_s = max(1.0, deadline_s - (time.monotonic() - began) / self._injectors[name].slowness)
                 try:

@@ -49,7 +49,7 @@ from onethrone.checker.vocabulary import RunOp
 from onethrone.harness import HarnessError, HostError, UsageError, unexpected
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.progress import LogFile, Progress
-from onethrone.harness.hosts import reach
+from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.root import STATE_DIRECTORY
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.file import save
@@ -73,9 +73,9 @@ from onethrone.harness.systems.unreadable_log import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import Workload
 from onethrone.nemesis import storm
-from onethrone.nemesis.conductor import UndoFailure
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.scheduler import UndoFailure
 
 LOG = logging.getLogger("onethrone.run")
 
@@ -249,8 +249,8 @@ class _HostsRun:
         with cluster(self.plan, self.progress, keep=self.keep) as found:
             directory = f"{self.plan.hosts.directory}/{self.folder.path.parent.name}-{self.folder.path.name}"
             system, ensemble = self.system(found, directory)
-            hosts = dataclasses.replace(found, abilities=scheduling.usable(found.abilities, system))
-            schedule, left_out = scheduling.choose(self.plan, system, ensemble, hosts.abilities, given)
+            hosts = dataclasses.replace(found, capabilities=scheduling.usable(found.capabilities, system))
+            schedule, left_out = scheduling.choose(self.plan, system, ensemble, hosts.capabilities, given)
             if left_out:
                 self.progress.log(f"left out of the schedule, to keep to its limits: {left_out}")
             schedule.save(self.folder.schedule)
@@ -276,7 +276,7 @@ class _HostsRun:
     def repair(self) -> str:
         """See `RunOutcome.repair`.  Hosts that were made for the run are gone, with whatever was broken on them."""
         spec, directory = host_spec(self.plan.hosts), self.plan.hosts.directory
-        if not self.still_broken or (spec.made and not self.keep):
+        if not self.still_broken or (spec.provisioned and not self.keep):
             return ""
         heal = ["onethrone", "heal", "--hosts", ",".join(spec.names)]
         heal += ["-F", str(spec.ssh_config)] if spec.ssh_config else []
@@ -497,7 +497,7 @@ def hindrances(hosts: Cluster, system: System) -> dict[str, str]:
     The servers are stopped.  Time on its processors, which an election needs too, is none of these: that a host was
     starved is in the history already (`checker.excuses`).
     """
-    found = reach.again(hosts.remotes, hosts.addresses, system.profile().ports, hosts.privilege)
+    found = reachability.recheck(hosts.remotes, hosts.addresses, system.profile().ports, hosts.privilege)
     why: dict[str, list[str]] = {}
     for problem in found.problems:
         why.setdefault(problem.host, []).append(problem.what)
@@ -505,14 +505,14 @@ def hindrances(hosts: Cluster, system: System) -> dict[str, str]:
 
 
 def _used(hosts: Cluster, schedule: Schedule) -> Cluster:
-    """The hosts, less the abilities that this schedule has no use for: a server need not be prepared for them."""
+    """The hosts, less the capabilities that this schedule has no use for: a server need not be prepared for them."""
     needed = {KINDS[fault.kind].needs for fault in schedule.faults}
     unused = "no fault of this run needs it"
-    abilities = {
-        name: {ability: why or ("" if ability in needed else unused) for ability, why in able.items()}
-        for name, able in hosts.abilities.items()
+    capabilities = {
+        name: {capability: why or ("" if capability in needed else unused) for capability, why in able.items()}
+        for name, able in hosts.capabilities.items()
     }
-    return dataclasses.replace(hosts, abilities=abilities)
+    return dataclasses.replace(hosts, capabilities=capabilities)
 
 
 def _first_line(error: str) -> str:

@@ -19,12 +19,12 @@ from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems.base import Asked, Ensemble, System, WithData, events_of
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis import storm
-from onethrone.nemesis.faults import KINDS, apart
+from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.limits import NO_LIMITS, Limits, within
 from onethrone.nemesis.schedule import Schedule, ScheduleError, TooShort
 
-Abilities = Mapping[str, Mapping[str, str]]
-"""By host and ability: "", or why it is not there."""
+Capabilities = Mapping[str, Mapping[str, str]]
+"""By host and capability: "", or why it is not there."""
 
 
 class Chosen(NamedTuple):
@@ -60,7 +60,7 @@ def given_schedule(plan: Plan) -> tuple[Schedule | None, str]:
         )
     left_out = ", ".join(f"{fault.id} {fault.kind}" for fault in schedule.faults if fault.kind not in kinds)
     schedule = msgspec.structs.replace(schedule, faults=faults)
-    if together := apart(_kinds_of(schedule)):
+    if together := conflicts(_kinds_of(schedule)):
         raise UsageError("\n".join(together), where=plan.nemesis.schedule, remedy="Leave one out with --kinds.")
     if refused := over_limits(plan, schedule):
         raise UsageError(
@@ -70,13 +70,14 @@ def given_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     return schedule, left_out
 
 
-def usable(of_hosts: Abilities, system: System) -> dict[str, dict[str, str]]:
-    """The hosts' abilities, without those that no fault can use on this system.
+def usable(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
+    """The hosts' capabilities, without those that no fault can use on this system.
 
-    Some abilities are the system's as well: its leader can be asked to step down, its data is in a folder of its own.
+    Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
+    own.
     """
     life, name_of = system.life(), system.profile().name
-    abilities = {}
+    capabilities = {}
     for name, able in of_hosts.items():
         cannot = system.cannot(name)
         needed = {kind.needs for of_kind, kind in KINDS.items() if of_kind not in cannot}
@@ -86,38 +87,40 @@ def usable(of_hosts: Abilities, system: System) -> dict[str, dict[str, str]]:
         if not (isinstance(life, WithData) and life.data(name)):
             own[storm.MOUNT] = own[storm.DEVICE_MAPPER] = f"{name_of} does not say where its data is"
         asking = isinstance(life, Asked) and life.step_down(name)
-        own[storm.ASKING] = "" if asking else f"{name_of} has no way to ask its leader to step down"
-        abilities[name] = {**able, **own, **refused}
-    return abilities
+        own[storm.STEP_DOWN] = "" if asking else f"{name_of} has no way to ask its leader to step down"
+        capabilities[name] = {**able, **own, **refused}
+    return capabilities
 
 
-def choose(plan: Plan, system: System, ensemble: Ensemble, abilities: Abilities, given: Schedule | None) -> Chosen:
+def choose(
+    plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities, given: Schedule | None
+) -> Chosen:
     """The schedule that is given, or one drawn from the seed.  Raises UsageError if a host cannot do a fault of it."""
     able = {
-        ability
-        for ability in next(iter(abilities.values()))
-        if not any(found.get(ability, "unknown") for found in abilities.values())
+        capability
+        for capability in next(iter(capabilities.values()))
+        if not any(found.get(capability, "unknown") for found in capabilities.values())
     }
     if given is None:
-        _refuse_asked(plan, abilities)
+        _refuse_asked(plan, capabilities)
     schedule, left_out = draw(plan, system, able, ensemble) if given is None else Chosen(given)
     kinds = {fault.kind for fault in schedule.faults}
-    senseless = {kind: why for name in abilities for kind, why in system.cannot(name).items() if kind in kinds}
-    refusals = [f"{kind}: {why}" for kind, why in senseless.items()] or schedule.refusals(abilities)
+    senseless = {kind: why for name in capabilities for kind, why in system.cannot(name).items() if kind in kinds}
+    refusals = [f"{kind}: {why}" for kind, why in senseless.items()] or schedule.refusals(capabilities)
     if refusals:
-        left = [kind for kind in _kinds_of(schedule) if kind not in senseless and _possible(kind, abilities)]
+        left = [kind for kind in _kinds_of(schedule) if kind not in senseless and _possible(kind, capabilities)]
         remedy = f"Leave these kinds out: --kinds {','.join(left)}" if left else "These hosts can do none of it."
         raise UsageError("\n".join(f"schedule: {refusal}" for refusal in refusals), remedy=remedy)
     return Chosen(schedule, left_out)
 
 
-def _refuse_asked(plan: Plan, abilities: Abilities) -> None:
+def _refuse_asked(plan: Plan, capabilities: Capabilities) -> None:
     """Raises UsageError for kinds that are asked for and that a host cannot do, with its reason."""
     lacking = {kind: KINDS[kind].needs for kind in plan.nemesis.kinds if KINDS[kind].needs}
     why = [
         f"{name} cannot do {kind}: {able.get(needs, f'nothing is known of {needs}')}"
         for kind, needs in lacking.items()
-        for name, able in abilities.items()
+        for name, able in capabilities.items()
         if able.get(needs, "unknown")
     ]
     if why:
@@ -125,14 +128,14 @@ def _refuse_asked(plan: Plan, abilities: Abilities) -> None:
 
 
 def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None = None) -> Chosen:
-    """A schedule from the plan's seed, of faults that hosts with these abilities can do.  Raises UsageError."""
+    """A schedule from the plan's seed, of faults that hosts with these capabilities can do.  Raises UsageError."""
     profile = system.profile()
     try:
         drawn = generator.draw(
             value_of(plan, system, ensemble or ensemble_of(plan)),
             time_limit_s(plan, system),
             profile.detect_s,
-            abilities=able,
+            capabilities=able,
             kinds=plan.nemesis.kinds,
             cannot={kind for name in host_names(plan) for kind in system.cannot(name)},
             boot_s=profile.boot_s,
@@ -175,6 +178,6 @@ def _kinds_of(schedule: Schedule) -> list[str]:
     return list(dict.fromkeys(fault.kind for fault in schedule.faults))
 
 
-def _possible(kind: str, abilities: Abilities) -> bool:
+def _possible(kind: str, capabilities: Capabilities) -> bool:
     needs = KINDS[kind].needs
-    return not needs or not any(able.get(needs, "unknown") for able in abilities.values())
+    return not needs or not any(able.get(needs, "unknown") for able in capabilities.values())

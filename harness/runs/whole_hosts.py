@@ -23,11 +23,11 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from onethrone.harness import DeadlinePassed, HostError
-from onethrone.harness.hosts.boots import boot_id
 from onethrone.harness.hosts.injector_client import Answer, Injector
-from onethrone.harness.hosts.outside.command import FREEZE, POWER_OFF, POWER_ON, THAW, PowerOverHosts
+from onethrone.harness.hosts.power_command.client import FREEZE, POWER_OFF, POWER_ON, THAW, PowerController
+from onethrone.harness.hosts.reboots import boot_id
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.nemesis.faults import Order
+from onethrone.nemesis.faults import Request
 
 BACK_S = 60.0
 """Maximum seconds for a thawed host to answer."""
@@ -53,7 +53,7 @@ class WholeHosts:
 
         `start_again(host, ends)`: it has it again; returns when its server runs.  `ends` are from `ends_of_logs(host)`.
         """
-        self._power = PowerOverHosts(hosts.outside, lease_s) if hosts.outside is not None else None
+        self._power = PowerController(hosts.power_command, lease_s) if hosts.power_command is not None else None
         self._remotes = hosts.remotes
         self._boots: dict[str, str] = {}
         """By host without power: the id of its last boot."""
@@ -69,12 +69,12 @@ class WholeHosts:
         """What is still frozen or without power is given back.  Returns what is not, and what to do, in sentences."""
         return self._power.close() if self._power is not None else []
 
-    def send_all(self, orders: Mapping[str, Order]) -> dict[str, Answer]:
+    def send_all(self, orders: Mapping[str, Request]) -> dict[str, Answer]:
         """Each host its order; by host the answer."""
         with ThreadPoolExecutor(len(orders)) as pool:
             return dict(zip(orders, pool.map(self._carry_out, orders, orders.values()), strict=True))
 
-    def _carry_out(self, host: str, order: Order) -> Answer:
+    def _carry_out(self, host: str, order: Request) -> Answer:
         began = time.monotonic_ns()
         fault, do = order["fault"], order["do"]
         try:
@@ -91,7 +91,7 @@ class WholeHosts:
             raise HostError(host, f"{holds[0]} holds the whole host")
         if do == POWER_OFF:
             self._hear_last_words(host, fault)
-        self._injectors[host].away = True
+        self._injectors[host].offline = True
         try:
             self._power.do(do, host)
         except HostError:
@@ -127,7 +127,7 @@ class WholeHosts:
         assert self._power is not None
         same = do == FREEZE or boot_id(self._remotes[host]) == self._boots[host]
         if same and self._power.was_refused(do, host):
-            self._injectors[host].away = False
+            self._injectors[host].offline = False
             self._let_go_on(host, fault)
 
     def _give_back(self, host: str, fault: str) -> dict[str, Any]:
@@ -142,7 +142,7 @@ class WholeHosts:
         if did == FREEZE:
             ahead = injector.clock.ahead_ns()
             self._power.do(THAW, host)
-            injector.away = False
+            injector.offline = False
             self._answers(injector)
             verified = {"status": "running", "lost_ms": round((ahead - injector.clock.ahead_ns()) / 1e6, 3)}
         else:

@@ -2,7 +2,7 @@
 
     reading = base + (true - since) * rate / 1,000,000          rate in millionths; 1,000,000 is ordinary, 0 is frozen
 
-A bent clock never runs backwards (`nemesis.injector.clocks`): when the bend is over, one that fell behind leaps to
+A bent clock never runs backwards (`nemesis.injector.faketime`): when the bend is over, one that fell behind leaps to
 where it would have been, and one that got ahead stays ahead until its server starts again.
 """
 

@@ -60,7 +60,7 @@ MODULES = (
         f"onethrone.checker.promises.{name}"
         for name in ("leader_history", "partial_connectivity", "stepping_down", "stored", "unique_leader", "votes")
     ),
-    "onethrone.nemesis.conductor",
+    "onethrone.nemesis.scheduler",
     "onethrone.harness.results.monitor",
     *(
         f"onethrone.harness.simulator.{name}"

@@ -139,7 +139,7 @@ def _swarm(rng: random.Random) -> tuple[str, ...]:
     if rng.random() < 1 / 3:
         return ()
     chance = rng.choice((0.3, 0.5, 0.7))
-    own = [name for name, kind in KINDS.items() if not kind.outside and not kind.on_request]
+    own = [name for name, kind in KINDS.items() if not kind.whole_host and not kind.on_request]
     kept = {kind for kind in own if rng.random() < chance}
     deposing = list(dict.fromkeys(card.kind for card in storm.deposing()))
     if not kept.intersection(deposing):

@@ -1,4 +1,4 @@
-"""Drives the conductor (`nemesis.conductor`) in a simulated world: by the world's queue, in virtual time.
+"""Drives the conductor (`nemesis.scheduler`) in a simulated world: by the world's queue, in virtual time.
 
 Each host carries out its part of a fault a little after it was told (`Knobs.fault_latency`), at its own instant, and
 answers when that is done.  What a kind of fault does to the world is in `harness.simulator.carriers`.
@@ -27,9 +27,19 @@ from onethrone.harness.simulator.knobs import Knobs
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.world import World
 from onethrone.harness.systems.base import EventLines
-from onethrone.nemesis.conductor import START, Arm, Conductor, Dispatch, Due, HostAnswer, Note, StopAfter, ToDo
 from onethrone.nemesis.faults import Resolved, When
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.scheduler import (
+    START,
+    Arm,
+    Commands,
+    Dispatch,
+    HostAnswer,
+    NemesisScheduler,
+    RecordOp,
+    StopAfter,
+    TimelineEntry,
+)
 from onethrone.nemesis.targets import View
 
 _NO_VIEW = View(())
@@ -82,7 +92,7 @@ class SimulatedNemesis:
         self._observer = observer
         self._on_phase = phase
         self._random = random.Random(f"nemesis {schedule.seed}")
-        self._conductor = Conductor(schedule)
+        self._conductor = NemesisScheduler(schedule)
         for fault in schedule.faults:
             if fault.kind not in CARRIERS:
                 raise UsageError(
@@ -103,15 +113,15 @@ class SimulatedNemesis:
         for due in self._conductor.timeline():
             self._world.at(self._world.now + round(due.at_s * SECOND), self._due, due)
 
-    def _due(self, due: Due) -> None:
+    def _due(self, due: TimelineEntry) -> None:
         view = self._observer.view(self._conductor.broken) if due.step == START else _NO_VIEW
-        self._carry_out(self._conductor.due(due, view))
+        self._carry_out(self._conductor.on_due(due, view))
         if due.phase:
             self._on_phase(due.phase)
 
-    def _carry_out(self, todo: ToDo) -> None:
+    def _carry_out(self, todo: Commands) -> None:
         for what in todo:
-            if isinstance(what, Note):
+            if isinstance(what, RecordOp):
                 self._record.note(what.process, what.type, what.f, what.value, error=what.error, at=what.at)
             elif isinstance(what, Dispatch):
                 self._send(what)
@@ -123,7 +133,7 @@ class SimulatedNemesis:
                 raise AssertionError("a simulated host never fails to stop a fault")
 
     def _again(self, resolved: Resolved) -> None:
-        self._carry_out(self._conductor.again(resolved.fault.id))
+        self._carry_out(self._conductor.on_timer(resolved.fault.id))
 
     # ---- faults that wait for an event -------------------------------------------------------------------------------
 
@@ -163,7 +173,7 @@ class SimulatedNemesis:
 
     def _heard(self, arm: Arm, answers: dict[str, HostAnswer]) -> None:
         view = self._observer.view(self._conductor.broken)
-        self._carry_out(self._conductor.reported(arm.fault.id, answers, view))
+        self._carry_out(self._conductor.on_trigger(arm.fault.id, answers, view))
 
     # ---- orders to hosts ---------------------------------------------------------------------------------------------
 
@@ -194,4 +204,4 @@ class SimulatedNemesis:
     def _answered(self, sent: _Sent) -> None:
         in_order = {host: sent.answers[host] for host in sent.hosts}
         took_ms = (self._world.now - sent.at) / 1e6
-        self._carry_out(self._conductor.answered(sent.send.resolved.fault.id, in_order, took_ms))
+        self._carry_out(self._conductor.on_answers(sent.send.resolved.fault.id, in_order, took_ms))

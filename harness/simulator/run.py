@@ -40,7 +40,7 @@ from onethrone.node.protocol.server import Server
 START_S, READ_S = 30.0, 30.0
 """Bounds of what comes before and after the schedule, in simulated seconds."""
 
-ABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.NETEM, storm.MOUNT, storm.ASKING,
+CAPABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.NETEM, storm.MOUNT, storm.STEP_DOWN,
              storm.FREEZE, storm.POWER, storm.HOST_CLOCK, storm.DEVICE_MAPPER, storm.DUP)  # fmt: skip
 """A simulated host can do everything."""
 
@@ -147,7 +147,7 @@ def drawn(seed: int, servers: int, settings: SimulatorSettings, knobs: Knobs, va
         value,
         settings.duration_s,
         system.profile().detect_s,
-        abilities=ABILITIES,
+        capabilities=CAPABILITIES,
         kinds=knobs.kinds,
         lasting=knobs.lasting,
         triggers=knobs.triggers,

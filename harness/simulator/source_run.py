@@ -25,8 +25,8 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.base import Ensemble, events_of
 from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule, ScheduleError
-from onethrone.nemesis.wording import listed
 
 DURATION_MAX_S = 86_400.0
 """Of simulated time, as with --time-limit; a schedule of a run on hosts may be longer."""
@@ -56,7 +56,7 @@ class Given(msgspec.Struct, frozen=True):
         if self.of_a_run and bug != self.bug:
             found.append(f"this run tested {_server(self.bug)}; what follows is about {_server(bug)}")
         if self.left_out:
-            found.append(f"the simulator ignores {listed([*self.left_out])} of this run's plan")
+            found.append(f"the simulator ignores {join_names([*self.left_out])} of this run's plan")
         return found
 
     def knobs_of(self, seed: int) -> Knobs | None:

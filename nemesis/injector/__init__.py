@@ -18,7 +18,7 @@ The protocol: one JSON object a line, both ways.
     <- {"stream": "events", "offset": 0, "next": 812, "lines": ["...", "..."]}
 
 All times are nanoseconds of the host's CLOCK_MONOTONIC.  `began` and `done` stand around the deed and its verification;
-`heard` is when the line was read.  Every message of ours has a stamp, too (`nemesis.injector.stamps`).
+`heard` is when the line was read.  Every message of ours has a stamp, too (`nemesis.injector.daemon`).
 
 The rules:
 

@@ -1,5 +1,5 @@
-"""`serve` makes a resident of itself, `attach` relays to it, and `abilities` says what this host can do.  `heal` undoes
-what a resident left that was killed together with its guardian.  `clean` does so for all runs below a folder.
+"""`serve` makes a resident of itself, `attach` relays to it, and `capabilities` says what this host can do.  `heal`
+undoes what a resident left that was killed together with its guardian.  `clean` does so for all runs below a folder.
 
 python3 onethrone-injector.pyz serve --dir /run/onethrone --lease 30
 {"ready": 812, "already": false}
@@ -18,8 +18,8 @@ import time
 from typing import Callable, Dict, List, Optional
 
 from onethrone.nemesis.injector import relay
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pace import PACE
 
 WRONG_USAGE = 254
 FAILED = 255
@@ -27,7 +27,7 @@ FAILED = 255
 
 def main(arguments: Optional[List[str]] = None) -> int:
     parser = argparse.ArgumentParser(prog="onethrone-injector", description=__doc__)
-    parser.add_argument("command", choices=("serve", "attach", "abilities", "heal", "clean"))
+    parser.add_argument("command", choices=("serve", "attach", "capabilities", "heal", "clean"))
     parser.add_argument("--dir", required=True, help="the injector's own folder on this host")
     parser.add_argument("--lease", type=float, default=30.0, help="seconds without a word until every fault is undone")
     parser.add_argument("--slowness", type=float, default=1.0, help="how many times as long each step may take")
@@ -45,11 +45,11 @@ def main(arguments: Optional[List[str]] = None) -> int:
     if options.command == "attach":
         return attach(os.path.join(folder, "socket"))
     # Only now: while a relay starts, the lease runs, and a slow host takes seconds to import the rest.
-    from onethrone.nemesis.injector import abilities, guardian, leftovers
+    from onethrone.nemesis.injector import capabilities, leftovers, watchdog
 
     answers: Dict[str, Callable[[], object]] = {
-        "abilities": abilities.probe_at_once,
-        "heal": lambda: guardian.heal_folder(folder),
+        "capabilities": capabilities.probe_at_once,
+        "heal": lambda: watchdog.heal_folder(folder),
         "clean": lambda: leftovers.clean(folder, options.force),
     }
     if options.command in answers:
@@ -146,9 +146,9 @@ def _leave_the_channel(folder: str) -> None:
 
 
 def _serve_alone(folder: str, path: str, lease_s: float, say: Callable[[object], None]) -> None:
-    from onethrone.nemesis.injector.guardian import Guard
+    from onethrone.nemesis.injector.daemon import Resident
     from onethrone.nemesis.injector.leftovers import abandon, still_broken
-    from onethrone.nemesis.injector.resident import Resident
+    from onethrone.nemesis.injector.watchdog import Guard
 
     stuck = still_broken(os.path.dirname(os.path.dirname(folder)))
     if stuck:

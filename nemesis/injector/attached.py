@@ -31,8 +31,8 @@ import time
 from typing import Any, Callable, Dict, Generator, List, Optional, Tuple
 
 from onethrone.nemesis.injector import linux
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pace import PACE
 from onethrone.nemesis.injector.processes import DEFAULT_STOP_S, Op, ServerProcess
 from onethrone.nemesis.injector.triggers import Later
 

@@ -1,4 +1,4 @@
-"""What a deed is: see `nemesis.injector.deeds`, which has them all."""
+"""What a deed is: see `nemesis.injector.actions`, which has them all."""
 
 from __future__ import annotations
 

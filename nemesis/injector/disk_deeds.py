@@ -8,11 +8,11 @@ from __future__ import annotations
 import time
 from typing import Any, Dict, Set
 
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.deed import Deed
 from onethrone.nemesis.injector.errors import Refused, Unsure
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.mapped import TICK_MS
-from onethrone.nemesis.injector.pace import PACE
+from onethrone.nemesis.injector.mapped_disk import TICK_MS
 from onethrone.nemesis.injector.processes import Op
 
 FILLING_S = 2.0

@@ -9,10 +9,10 @@ from typing import Any, Callable, Dict, Iterable, Optional
 
 from onethrone.nemesis.injector import net, queues
 from onethrone.nemesis.injector.attached import AttachedServer
-from onethrone.nemesis.injector.disks import WatchedDisks
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.mapped import MappedDisk
+from onethrone.nemesis.injector.mapped_disk import MappedDisk
 from onethrone.nemesis.injector.processes import Op, ServerProcess
+from onethrone.nemesis.injector.state_files import WatchedDisks
 from onethrone.nemesis.injector.triggers import Later, Triggers
 from onethrone.nemesis.injector.volume import Volume, unmount
 from onethrone.nemesis.injector.wall_clock import ShiftedClock

@@ -20,9 +20,9 @@ import time
 from typing import Any, Dict, List, Optional
 
 from onethrone.nemesis.injector import linux, net, queues
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
-from onethrone.nemesis.injector.guardian import STATE, heal_folder
-from onethrone.nemesis.injector.pace import PACE
+from onethrone.nemesis.injector.watchdog import STATE, heal_folder
 
 YOUNG_S = 900.0
 """More than a run needs before its injector, and after it."""

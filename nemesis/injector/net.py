@@ -33,8 +33,8 @@ import time
 from typing import Any, Dict, List, NamedTuple, Optional, Tuple
 
 from onethrone.nemesis.injector import TABLE, queues
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
-from onethrone.nemesis.injector.pace import PACE
 
 Link = Dict[str, Any]
 

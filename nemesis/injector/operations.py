@@ -1,6 +1,6 @@
 """What may be asked of a host: each request as an operation that does, verifies, and can be undone.
 
-The model.  A request with a `fault` begins one, and a deed carries it out (`nemesis.injector.deeds`).  `undo` gives
+The model.  A request with a `fault` begins one, and a deed carries it out (`nemesis.injector.actions`).  `undo` gives
 back everything that the fault holds here, and verifies that; what another fault holds too stays held.
 
     start       {"server": {"argv", "cwd", "env", "stdout", "stderr", "clock", "stop_s", "clck",
@@ -28,7 +28,7 @@ back everything that the fault holds here, and verifies that; what another fault
     host-clock  {"fault", "change", "offset_ms" | "rate"}   the host's own wall clock (`nemesis.injector.wall_clock`)
     undo        {"fault"}
     disarm      {"fault"}                                   it waits for its event no more (`nemesis.injector.triggers`)
-    undo-all, status, abilities
+    undo-all, status, capabilities
     (ping, hello, tail, drain, shutdown are the resident's)
 
 The rules:
@@ -43,13 +43,13 @@ import contextlib
 import os
 from typing import Any, Callable, Dict, Generator, List, Set
 
-from onethrone.nemesis.injector import abilities, net
+from onethrone.nemesis.injector import capabilities, net
+from onethrone.nemesis.injector.actions import DEEDS
 from onethrone.nemesis.injector.attached import AttachedServer, check_attached
 from onethrone.nemesis.injector.deed import Deed
-from onethrone.nemesis.injector.deeds import DEEDS
 from onethrone.nemesis.injector.errors import Refused, Unsure
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.mapped import MOUNT_S, MappedDisk
+from onethrone.nemesis.injector.mapped_disk import MOUNT_S, MappedDisk
 from onethrone.nemesis.injector.processes import Op, ServerProcess, check_definition
 from onethrone.nemesis.injector.volume import Volume
 
@@ -69,7 +69,7 @@ class Operations:
             "start": self._start, "attach": self._attach, "stop": self._stop, "mount": self._mount,
             **dict.fromkeys(self._deeds, self._begin),
             "undo": self._undo, "disarm": self._disarm, "undo-all": lambda request: self.undo_all(),
-            "status": self._status, "abilities": lambda request: abilities.probe(),
+            "status": self._status, "capabilities": lambda request: capabilities.probe(),
         }  # fmt: skip
         do = request.get("do")
         if do not in known:

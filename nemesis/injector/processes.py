@@ -10,7 +10,7 @@ The rules:
 2.  A signal counts when /proc shows what it did: the process gone, or every one of its threads stopped, or not stopped.
 3.  An end that nobody asked for is reported too: how (exit or signal), its code, and when it was noticed.
 4.  After each end, and before any other start, the files are read in which the server keeps its promises (`disk`).
-    If the definition says `watch`, they are read while the server runs, too (`nemesis.injector.disks`).
+    If the definition says `watch`, they are read while the server runs, too (`nemesis.injector.state_files`).
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ import subprocess
 import time
 from typing import Any, Callable, Dict, Generator, List, Optional, Set
 
-from onethrone.nemesis.injector import clocks, disks, linux
+from onethrone.nemesis.injector import faketime, linux, state_files
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pace import PACE
 
 Op = Generator[float, None, Dict[str, Any]]
 """An operation in progress: yields seconds to wait, returns what was verified."""
@@ -52,7 +52,7 @@ class ServerProcess:
         self._asked = ""
         self._last_code: Optional[int] = None
         mode = definition.get("clock")
-        self.clock = clocks.FakeClock(os.path.join(folder, "clock-" + self.name), mode) if mode else None
+        self.clock = faketime.FakeClock(os.path.join(folder, "clock-" + self.name), mode) if mode else None
 
     # ---- what may be asked for: generators that yield seconds to wait and return what was verified -----------------
 
@@ -68,10 +68,10 @@ class ServerProcess:
         who = self.who
         if self.clock is not None:
             until = time.monotonic() + PACE.stretched(5)
-            start = clocks.library_start(who.pid)
+            start = faketime.library_start(who.pid)
             while start is None and linux.alive(who) and time.monotonic() < until:
                 yield 0.002
-                start = clocks.library_start(who.pid)
+                start = faketime.library_start(who.pid)
             if start is None and linux.alive(who):
                 raise Refused("libfaketime is not at work in process %d, so its clock cannot be bent" % who.pid)
             self.clock.started(start)
@@ -177,7 +177,7 @@ class ServerProcess:
         if self.definition["disk"]:
             at = time.monotonic_ns()
             try:
-                files = disks.read(disks.files_of(self.definition["disk"]))
+                files = state_files.read(state_files.files_of(self.definition["disk"]))
                 self._notify("stored", server=self.name, files=files, host_time=at)
             except (OSError, Refused) as error:
                 self._notify("disk-failed", server=self.name, error=str(error))
@@ -188,7 +188,7 @@ class ServerProcess:
             return
         at = time.monotonic_ns()
         with contextlib.suppress(OSError, Refused):  # what is wrong for good is said when the server has ended
-            self._notify("stored", server=self.name, files=disks.read(paths), running=True, host_time=at)
+            self._notify("stored", server=self.name, files=state_files.read(paths), running=True, host_time=at)
 
     def status(self) -> Dict[str, Any]:
         return {

@@ -28,8 +28,8 @@ import subprocess
 import time
 from typing import Any, Dict, List, NamedTuple
 
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
-from onethrone.nemesis.injector.pace import PACE
 
 ROOT = "7e1e:"
 """The handle of our root queue."""

@@ -24,8 +24,8 @@ import time
 from typing import Any, Callable, Dict, List, Optional, Set
 
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
 from onethrone.nemesis.injector.inotify import MODIFIED, Inotify
-from onethrone.nemesis.injector.tails import LINE_MAX_BYTES, Tail
 
 LINES_MAX, TEXTS_MAX, TEXT_MAX_CHARS = 8, 8, 500
 """Maximum number of lines of an event, of texts in a line, and of characters in a text."""
@@ -44,7 +44,7 @@ class Trigger:
         self.after_s: float = when["after_ms"] / 1000
         self.begin = begin
         self.missed = missed
-        self.tail = Tail("", when["path"], _end(when["path"]))
+        self.tail = FileStream("", when["path"], _end(when["path"]))
         self._next = 0
 
     def came(self) -> Optional[int]:

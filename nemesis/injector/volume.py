@@ -15,8 +15,8 @@ import os
 import subprocess
 from typing import Optional
 
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pace import PACE
 
 SIZE_BYTES = 1 << 30
 """The size of one that is not full: only what is written takes memory."""

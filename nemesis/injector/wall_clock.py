@@ -21,9 +21,9 @@ from __future__ import annotations
 import time
 from typing import Any, Dict, NamedTuple, Optional
 
-from onethrone.nemesis.injector.abilities import boot_id
+from onethrone.nemesis.injector.capabilities import boot_id
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pace import PACE
 
 EXACT_NS = 1_000_000
 """How far the clock may be from where it was set."""

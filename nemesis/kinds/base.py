@@ -3,7 +3,7 @@
 The model.  A `Fault` is data: a line of a schedule.  A `Kind` answers every question that depends on the kind:
 
     check, params      which parameters it takes, and within which bounds
-    needs              the ability that each host must have
+    needs              the capability that each host must have
     effects            what it takes from whom, as plain data, for the history
     orders             the requests to the injectors of the hosts
     parts              the faults that it consists of, if it is more than one
@@ -31,14 +31,14 @@ from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
-from onethrone.nemesis.wording import links_of, listed
+from onethrone.nemesis.formatting import describe_links, join_names
 
 Params = dict[str, Any]
-Order = dict[str, Any]
-"""One request to one injector, as `nemesis.injector.operations` documents it; or, with `"by": OUTSIDE`, to whoever has
-power over the whole host."""
+Request = dict[str, Any]
+"""One request to one injector, as `nemesis.injector.operations` documents it; or, with `"by": POWER_COMMAND`, to
+whoever has power over the whole host."""
 
-OUTSIDE = "outside"
+POWER_COMMAND = "power-command"
 
 Effects = list[dict[str, Any]]
 
@@ -99,7 +99,7 @@ class Param(NamedTuple):
     optional: bool = False
 
 
-class Card(NamedTuple):
+class FaultTemplate(NamedTuple):
     """A fault as a storm deals it, without its times.
 
     `low` and `high` bound its length, as shares of the time that its bout has for faults.  `variant` is for kinds that
@@ -113,7 +113,7 @@ class Card(NamedTuple):
     low: float = 0.5
     high: float = 1.0
     variant: str = ""
-    place: int = 100
+    rank: int = 100
 
 
 class Kind:
@@ -123,22 +123,23 @@ class Kind:
     doc: ClassVar[str]
     """One sentence: what goes wrong."""
     needs: ClassVar[str] = ""
-    """The ability that each host must have (`nemesis.injector.abilities`), or the system ("asking"); "" is none."""
+    """The capability that each host must have (`nemesis.injector.capabilities`), or the system ("step-down"); "" is
+    none."""
     shaped: ClassVar[bool] = False
     """Whether it acts on links, and so takes a shape (`nemesis.grudges`)."""
     params: ClassVar[Mapping[str, Param]] = {}
     effect: ClassVar[str]
     """The history's word for what it takes: down, paused, drops, degraded, clock or disk; "-" is nothing."""
 
-    deposing: ClassVar[tuple[Card, ...]] = ()
+    deposing: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Cards that surely depose the leader if they last longer than the ensemble takes to notice."""
-    others: ClassVar[tuple[Card, ...]] = ()
+    others: ClassVar[tuple[FaultTemplate, ...]] = ()
     """All other cards."""
-    for_good: ClassVar[tuple[Card, ...]] = ()
+    permanent: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Cards that break a server until the end, and separate it cleanly from the majority that is left."""
-    long: ClassVar[tuple[Card, ...]] = ()
+    long: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Cards that a storm deals once for 20 to 60 s, with nothing beside them, where a run has the time."""
-    restarting: ClassVar[tuple[Card, ...]] = ()
+    restarting: ClassVar[tuple[FaultTemplate, ...]] = ()
     """Cards during which the ensemble starts again, elects and writes.  A storm deals one of them, with nothing beside
     it, against systems that say how long that takes."""
     outlasts: ClassVar[bool] = False
@@ -150,16 +151,16 @@ class Kind:
     on_request: ClassVar[bool] = False
     """Whether seeds draw it only if it is asked for by name, also in the simulator, which draws other rare kinds."""
 
-    apart: ClassVar[Mapping[str, str]] = {}
+    conflicts: ClassVar[Mapping[str, str]] = {}
     """Kinds that cannot be in one run on hosts with this one, and why."""
 
-    outside: ClassVar[bool] = False
+    whole_host: ClassVar[bool] = False
     """Whether somebody outside of the host carries it out, such as its hypervisor, and not the host's injector."""
 
     simplicity: ClassVar[int] = LEAST_SIMPLE
     """The shrinker's order of kinds: 0 is the simplest."""
 
-    look: ClassVar[str] = "other"
+    style: ClassVar[str] = "other"
     """How reports draw it: cut, down, paused, clock, poor or other."""
 
     def check_params(self, fault: Fault) -> None:
@@ -176,17 +177,17 @@ class Kind:
         """What a resolved fault on these hosts, or with these links, takes from whom."""
         raise NotImplementedError
 
-    def about(self, params: Params) -> dict[str, Any]:
+    def history_fields(self, params: Params) -> dict[str, Any]:
         """Further fields of the history's ops on a fault with these parameters."""
         return {}
 
-    def orders(
+    def requests(
         self,
         fault: Fault,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
-    ) -> dict[str, Order]:
+    ) -> dict[str, Request]:
         """One request for each host that has to act.  `addresses` are all IP addresses of each host, as literals."""
         raise NotImplementedError
 
@@ -198,7 +199,7 @@ class Kind:
         """Parameters for a card of this kind."""
         return {}
 
-    def tell(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         """A clause for a narrative, from the history's op: the fault begins, or is over."""
         raise NotImplementedError
 
@@ -206,26 +207,26 @@ class Kind:
 class OnServers(Kind):
     """A kind that acts on the servers of its targets."""
 
-    order: ClassVar[Order]
+    request: ClassVar[Request]
     """The request, without the fault's id and parameters."""
-    begun: ClassVar[tuple[str, str]]
+    start_verbs: ClassVar[tuple[str, str]]
     """The verb that follows one server, and several, when the fault begins."""
-    over: ClassVar[tuple[str, str]] = ("is started again", "are started again")
+    stop_verbs: ClassVar[tuple[str, str]] = ("is started again", "are started again")
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
         return [] if self.effect == "-" else [{self.effect: list(hosts)}]
 
-    def orders(
+    def requests(
         self,
         fault: Fault,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
-    ) -> dict[str, Order]:
-        return {host: {**self.order, "fault": fault.id, **fault.params} for host in hosts}
+    ) -> dict[str, Request]:
+        return {host: {**self.request, "fault": fault.id, **fault.params} for host in hosts}
 
-    def tell(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        return f"{listed(hosts)} {(self.begun if begins else self.over)[len(hosts) > 1]}"
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        return f"{join_names(hosts)} {(self.start_verbs if begins else self.stop_verbs)[len(hosts) > 1]}"
 
 
 class OnLinks(Kind):
@@ -234,7 +235,7 @@ class OnLinks(Kind):
     shaped = True
     needs = "nft"
     effect = "degraded"
-    look = "poor"
+    style = "poor"
     at_sender: ClassVar[bool] = False
     """Whether the kernel does it to what a host *sends* (queues: netem, tbf), so that the senders have to act."""
 
@@ -248,17 +249,17 @@ class OnLinks(Kind):
         """What the injector does to the packets of a link."""
         raise NotImplementedError
 
-    def more(self, params: Params) -> Order:
+    def more(self, params: Params) -> Request:
         """Further fields of the request."""
         return {}
 
-    def orders(
+    def requests(
         self,
         fault: Fault,
         hosts: Sequence[str],
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
-    ) -> dict[str, Order]:
+    ) -> dict[str, Request]:
         link, more = self.link(fault.params), self.more(fault.params)
         return {
             host: {
@@ -271,8 +272,8 @@ class OnLinks(Kind):
             for host, others in (_turned(grudge) if self.at_sender else grudge).items()
         }
 
-    def tell(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        links = links_of(value.get("grudge") or {})
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        links = describe_links(value.get("grudge") or {})
         return f"{links} disturbed ({self.name})" if begins else f"{links} calm again"
 
 

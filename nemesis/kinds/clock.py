@@ -6,8 +6,8 @@ import random
 from collections.abc import Mapping
 from typing import Any
 
-from onethrone.nemesis.kinds.base import Card, Fault, FaultError, OnServers, Param, Params, log_uniform
-from onethrone.nemesis.wording import listed
+from onethrone.nemesis.formatting import join_names
+from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnServers, Param, Params, log_uniform
 
 JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
 
@@ -28,18 +28,18 @@ class BentClock(OnServers):
         "period_ms": Param("strobe: how long it stands still before it leaps", 10, 10_000, optional=True),
     }
     effect = "clock"
-    deposing = (Card(name, "leader", variant=FREEZE, place=8),)
+    deposing = (FaultTemplate(name, "leader", variant=FREEZE, rank=8),)
     others = (
-        Card(name, "leader", variant=JUMP),
-        Card(name, "followers", variant=JUMP),
-        Card(name, "leader", variant=SKEW),
-        Card(name, "minority", variant=SKEW),
-        Card(name, "random", variant=STROBE),
-        Card(name, "follower", variant=FREEZE),
+        FaultTemplate(name, "leader", variant=JUMP),
+        FaultTemplate(name, "followers", variant=JUMP),
+        FaultTemplate(name, "leader", variant=SKEW),
+        FaultTemplate(name, "minority", variant=SKEW),
+        FaultTemplate(name, "random", variant=STROBE),
+        FaultTemplate(name, "follower", variant=FREEZE),
     )
     simplicity = 5
-    look = "clock"
-    order = {"do": "clock"}
+    style = "clock"
+    request = {"do": "clock"}
 
     def check_params(self, fault: Fault) -> None:
         change = fault.params["change"]
@@ -50,7 +50,7 @@ class BentClock(OnServers):
         if needed and needed not in fault.params:
             raise FaultError("params", f"a {change} of a clock needs {needed}")
 
-    def about(self, params: Params) -> dict[str, Any]:
+    def history_fields(self, params: Params) -> dict[str, Any]:
         """Whether the clock runs at the rate of true time while the fault lasts: a jump does not change the rate."""
         return {"runs_ordinarily": params["change"] == JUMP}
 
@@ -63,9 +63,9 @@ class BentClock(OnServers):
         }
         return drawn.get(variant, {})
 
-    def tell(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         many = len(hosts) > 1
-        clock = f"{listed(hosts)}'s clock{'s' if many else ''}"
+        clock = f"{join_names(hosts)}'s clock{'s' if many else ''}"
         if begins:
             return f"{clock} {'are' if many else 'is'} bent ({value.get('change', self.name)})"
         return f"{clock} {'run' if many else 'runs'} on"

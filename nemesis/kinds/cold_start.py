@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from onethrone.nemesis.kinds.base import Card, Fault, FaultError, OnServers, Param, Params
+from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 TOGETHER, IN_TURN, ONE_LATE, STALE_VOTER = "together", "in-turn", "one-late", "stale-voter"
 
@@ -33,14 +33,14 @@ class ColdStart(OnServers):
     }
     effect = "down"
     deposing = (
-        Card(name, "all", low=0.8, variant=TOGETHER, place=9),
-        Card(name, "all", low=0.8, variant=IN_TURN, place=9),
-        Card(name, "all", low=0.8, variant=ONE_LATE, place=9),
+        FaultTemplate(name, "all", low=0.8, variant=TOGETHER, rank=9),
+        FaultTemplate(name, "all", low=0.8, variant=IN_TURN, rank=9),
+        FaultTemplate(name, "all", low=0.8, variant=ONE_LATE, rank=9),
     )
-    restarting = (Card(name, "all", low=1, variant=STALE_VOTER),)
-    look = "down"
-    order = {"do": "kill"}
-    begun = ("is down", "are down")
+    restarting = (FaultTemplate(name, "all", low=1, variant=STALE_VOTER),)
+    style = "down"
+    request = {"do": "kill"}
+    start_verbs = ("is down", "are down")
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import PERCENT, AtSender, Card, Params
+from onethrone.nemesis.kinds.base import PERCENT, AtSender, FaultTemplate, Params
 
 
 class Corrupt(AtSender):
@@ -12,7 +12,7 @@ class Corrupt(AtSender):
     doc = "A random share of the packets has a bit flipped."
     needs = "netem"
     params = {"percent": PERCENT}
-    others = (Card(name, "random", "isolate"),)
+    others = (FaultTemplate(name, "random", "isolate"),)
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((1, 5, 20))}

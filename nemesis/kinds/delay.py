@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import DELAY_MS, AtSender, Card, Param, Params, log_uniform
+from onethrone.nemesis.kinds.base import DELAY_MS, AtSender, FaultTemplate, Param, Params, log_uniform
 
 
 class Delay(AtSender):
@@ -12,7 +12,7 @@ class Delay(AtSender):
     doc = "Packets of the links come late, by the delay and up to the jitter more or less."
     needs = "netem"
     params = {"delay_ms": DELAY_MS, "jitter_ms": Param("how much the delay varies", 0, 60_000, optional=True)}
-    others = (Card(name, "", "shatter"), Card(name, "leader", "isolate"))
+    others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 10
 
     def draw(self, rng: random.Random, variant: str) -> Params:

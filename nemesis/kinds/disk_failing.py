@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import Card, OnServers
+from onethrone.nemesis.kinds.base import FaultTemplate, OnServers
 
 
 class DiskFailing(OnServers):
@@ -13,15 +13,15 @@ class DiskFailing(OnServers):
     )
     needs = "device-mapper"
     effect = "disk"
-    others = (Card(name, "leader"), Card(name, "follower"), Card(name, "followers"))
+    others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
     by_default = False
     on_request = True
     outlasts = True
-    apart = {
+    conflicts = {
         "disk-full": "for disk-full a run keeps the servers' data in memory, where no disk can fail",
         "power-cut": "for disk-failing a run keeps the servers' data on a disk that a power cut takes with it",
     }
-    look = "down"
-    order = {"do": "disk", "fails": True}
-    begun = ("cannot write to its disk", "cannot write to their disks")
-    over = ("can write to its disk again", "can write to their disks again")
+    style = "down"
+    request = {"do": "disk", "fails": True}
+    start_verbs = ("cannot write to its disk", "cannot write to their disks")
+    stop_verbs = ("can write to its disk again", "can write to their disks again")

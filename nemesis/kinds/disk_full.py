@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import Card, OnServers
+from onethrone.nemesis.kinds.base import FaultTemplate, OnServers
 
 
 class DiskFull(OnServers):
@@ -13,10 +13,10 @@ class DiskFull(OnServers):
     )
     needs = "mount"
     effect = "disk"
-    others = (Card(name, "leader"), Card(name, "follower"), Card(name, "followers"))
+    others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"), FaultTemplate(name, "followers"))
     by_default = False  # a run with it keeps all data in memory, and a run without has the disk that users have
     outlasts = True
-    look = "down"
-    order = {"do": "fill"}
-    begun = ("has no space on its disk", "have no space on their disks")
-    over = ("has space again", "have space again")
+    style = "down"
+    request = {"do": "fill"}
+    start_verbs = ("has no space on its disk", "have no space on their disks")
+    stop_verbs = ("has space again", "have space again")

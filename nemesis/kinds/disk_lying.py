@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from onethrone.nemesis.kinds.base import Card, OnServers, Params
+from onethrone.nemesis.kinds.base import FaultTemplate, OnServers, Params
 
 
 class DiskLying(OnServers):
@@ -15,19 +15,19 @@ class DiskLying(OnServers):
     )
     needs = "device-mapper"
     effect = "disk"
-    others = (Card(name, "leader"), Card(name, "follower"))
+    others = (FaultTemplate(name, "leader"), FaultTemplate(name, "follower"))
     by_default = False
     on_request = True
-    apart = {
+    conflicts = {
         "disk-full": "for disk-full a run keeps the servers' data in memory, where no disk can lie",
         "disk-slow": "a disk is synced before it lies, which takes a slow one too long",
         "disk-failing": "a disk is synced before it lies, which a failing one cannot be",
         "power-cut": "for disk-lying a run keeps the servers' data on a disk that a power cut takes with it",
     }
-    look = "poor"
-    order = {"do": "lie"}
-    begun = ("has a disk that drops its writes", "have disks that drop their writes")
-    over = ("is restarted without the dropped writes", "are restarted without the dropped writes")
+    style = "poor"
+    request = {"do": "lie"}
+    start_verbs = ("has a disk that drops its writes", "have disks that drop their writes")
+    stop_verbs = ("is restarted without the dropped writes", "are restarted without the dropped writes")
 
-    def about(self, params: Params) -> dict[str, Any]:
+    def history_fields(self, params: Params) -> dict[str, Any]:
         return {"forgets": True}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import Card, OnServers, Param, Params
+from onethrone.nemesis.kinds.base import FaultTemplate, OnServers, Param, Params
 
 _DRAWN: dict[str, Params] = {"slow": {"delay_ms": 50}, "very slow": {"delay_ms": 500}}
 
@@ -19,22 +19,22 @@ class DiskSlow(OnServers):
     params = {"delay_ms": Param("how much longer", 10, 10_000)}
     effect = "disk"
     others = (
-        Card(name, "leader", variant="slow"),
-        Card(name, "leader", variant="very slow"),
-        Card(name, "follower", variant="very slow"),
-        Card(name, "followers", variant="slow"),
+        FaultTemplate(name, "leader", variant="slow"),
+        FaultTemplate(name, "leader", variant="very slow"),
+        FaultTemplate(name, "follower", variant="very slow"),
+        FaultTemplate(name, "followers", variant="slow"),
     )
     by_default = False
     on_request = True
     outlasts = True
-    apart = {
+    conflicts = {
         "disk-full": "for disk-full a run keeps the servers' data in memory, where no disk can be slow",
         "power-cut": "for disk-slow a run keeps the servers' data on a disk that a power cut takes with it",
     }
-    look = "poor"
-    order = {"do": "disk"}
-    begun = ("has a slow disk", "have slow disks")
-    over = ("has a fast disk again", "have fast disks again")
+    style = "poor"
+    request = {"do": "disk"}
+    start_verbs = ("has a slow disk", "have slow disks")
+    stop_verbs = ("has a fast disk again", "have fast disks again")
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         """Draws nothing of `rng`: seeds from before there was this kind draw the same schedules."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import PERCENT, AtSender, Card, Params
+from onethrone.nemesis.kinds.base import PERCENT, AtSender, FaultTemplate, Params
 
 
 class Duplicate(AtSender):
@@ -12,7 +12,7 @@ class Duplicate(AtSender):
     doc = "A random share of the packets comes twice."
     needs = "dup"
     params = {"percent": PERCENT}
-    others = (Card(name, "", "shatter"),)
+    others = (FaultTemplate(name, "", "shatter"),)
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((5, 20, 50))}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.base import Card, OnLinks, Order, Param, Params, log_uniform
+from onethrone.nemesis.kinds.base import FaultTemplate, OnLinks, Param, Params, Request, log_uniform
 
 
 class Flap(OnLinks):
@@ -16,17 +16,17 @@ class Flap(OnLinks):
         "whole_ms": Param("how long they are whole in between", 10, 60_000),
     }
     others = (
-        Card(name, "leader", "link"),
-        Card(name, "follower", "isolate"),
-        Card(name, "leader", "isolate"),
+        FaultTemplate(name, "leader", "link"),
+        FaultTemplate(name, "follower", "isolate"),
+        FaultTemplate(name, "leader", "isolate"),
     )
     simplicity = 6
-    look = "cut"
+    style = "cut"
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"drop": True}
 
-    def more(self, params: Params) -> Order:
+    def more(self, params: Params) -> Request:
         return {"flap": dict(params)}
 
     def draw(self, rng: random.Random, variant: str) -> Params:

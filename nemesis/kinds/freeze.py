@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import OUTSIDE, Card, OnServers
+from onethrone.nemesis.kinds.base import POWER_COMMAND, FaultTemplate, OnServers
 
 
 class Freeze(OnServers):
@@ -10,12 +10,12 @@ class Freeze(OnServers):
     doc = "The whole host stands still, as a virtual machine that is moved; it continues at the end, without the time."
     needs = "freeze"
     effect = "paused"
-    deposing = (Card(name, "leader"),)
-    others = (Card(name, "follower"), Card(name, "minority"))
-    for_good = (Card(name, ""),)
+    deposing = (FaultTemplate(name, "leader"),)
+    others = (FaultTemplate(name, "follower"), FaultTemplate(name, "minority"))
+    permanent = (FaultTemplate(name, ""),)
     by_default = False
-    outside = True
-    look = "paused"
-    order = {"do": "freeze", "by": OUTSIDE}
-    begun = ("stands still with its host", "stand still with their hosts")
-    over = ("goes on", "go on")
+    whole_host = True
+    style = "paused"
+    request = {"do": "freeze", "by": POWER_COMMAND}
+    start_verbs = ("stands still with its host", "stand still with their hosts")
+    stop_verbs = ("goes on", "go on")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.base import Card, Fault, FaultError, OnServers, Param, Params
+from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnServers, Param, Params
 
 JUMP, DRIFT = "jump", "drift"
 HOUR_MS = 3_600_000
@@ -33,26 +33,26 @@ class HostClockShifted(OnServers):
     }
     effect = "clock"
     others = (
-        Card(name, "leader", variant="ahead"),
-        Card(name, "leader", variant="back"),
-        Card(name, "followers", variant="back"),
-        Card(name, "leader", variant="fast"),
-        Card(name, "minority", variant="slow"),
+        FaultTemplate(name, "leader", variant="ahead"),
+        FaultTemplate(name, "leader", variant="back"),
+        FaultTemplate(name, "followers", variant="back"),
+        FaultTemplate(name, "leader", variant="fast"),
+        FaultTemplate(name, "minority", variant="slow"),
     )
     by_default = False
     on_request = True
-    apart = {"clock": "a server's clock is bent against that of its host, which has to be right"}
-    look = "clock"
-    order = {"do": "host-clock"}
-    begun = ("has a host whose time is wrong", "have hosts whose time is wrong")
-    over = ("has the right time again", "have the right time again")
+    conflicts = {"clock": "a server's clock is bent against that of its host, which has to be right"}
+    style = "clock"
+    request = {"do": "host-clock"}
+    start_verbs = ("has a host whose time is wrong", "have hosts whose time is wrong")
+    stop_verbs = ("has the right time again", "have the right time again")
 
     def check_params(self, fault: Fault) -> None:
         change = fault.params["change"]
         if set(fault.params) != {"change", _PARAM_OF_CHANGE[change]}:
             raise FaultError("params", f"a {change} of a host's clock needs {_PARAM_OF_CHANGE[change]}, and no more")
 
-    def about(self, params: Params) -> dict[str, Any]:
+    def history_fields(self, params: Params) -> dict[str, Any]:
         return {"runs_ordinarily": params["change"] == JUMP}
 
     def draw(self, rng: random.Random, variant: str) -> Params:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import Card, OnServers
+from onethrone.nemesis.kinds.base import FaultTemplate, OnServers
 
 
 class HostKill(OnServers):
@@ -10,11 +10,11 @@ class HostKill(OnServers):
     doc = "The host dies: its packets vanish without a reset, then its server is killed; started again at the end."
     needs = "nft"
     effect = "down"
-    deposing = (Card(name, "leader", place=3),)
-    others = (Card(name, "previous-leader"), Card(name, "follower"))
-    for_good = (Card(name, "", place=2),)
+    deposing = (FaultTemplate(name, "leader", rank=3),)
+    others = (FaultTemplate(name, "previous-leader"), FaultTemplate(name, "follower"))
+    permanent = (FaultTemplate(name, "", rank=2),)
     outlasts = True
     simplicity = 4
-    look = "down"
-    order = {"do": "kill", "how": "kill", "isolate": True}
-    begun = ("dies with its host", "die with their hosts")
+    style = "down"
+    request = {"do": "kill", "how": "kill", "isolate": True}
+    start_verbs = ("dies with its host", "die with their hosts")

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import Card, OnServers
+from onethrone.nemesis.kinds.base import FaultTemplate, OnServers
 
 
 class Kill(OnServers):
     name = "kill"
     doc = "The server is killed (SIGKILL) and started again at the end."
     effect = "down"
-    deposing = (Card(name, "leader", place=1), Card(name, "majority-with-leader", place=7))
+    deposing = (FaultTemplate(name, "leader", rank=1), FaultTemplate(name, "majority-with-leader", rank=7))
     others = (
-        Card(name, "follower", low=0.1),
-        Card(name, "previous-leader", low=0.1),
-        Card(name, "elected", low=0.1),
-        Card(name, "all", low=0.1, high=0.4),
+        FaultTemplate(name, "follower", low=0.1),
+        FaultTemplate(name, "previous-leader", low=0.1),
+        FaultTemplate(name, "elected", low=0.1),
+        FaultTemplate(name, "all", low=0.1, high=0.4),
     )
-    for_good = (Card(name, "", place=1),)
+    permanent = (FaultTemplate(name, "", rank=1),)
     outlasts = True
     simplicity = 0
-    look = "down"
-    order = {"do": "kill", "how": "kill"}
-    begun = ("is killed", "are killed")
+    style = "down"
+    request = {"do": "kill", "how": "kill"}
+    start_verbs = ("is killed", "are killed")

@@ -5,14 +5,14 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.base import PERCENT, Card, OnLinks, Params
+from onethrone.nemesis.kinds.base import PERCENT, FaultTemplate, OnLinks, Params
 
 
 class PacketLoss(OnLinks):
     name = "loss"
     doc = "A random share of the packets of the links vanishes."
     params = {"percent": PERCENT}
-    others = (Card(name, "", "shatter"), Card(name, "leader", "isolate"))
+    others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 7
 
     def link(self, params: Params) -> dict[str, Any]:

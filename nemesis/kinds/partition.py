@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from onethrone.nemesis.kinds.base import Card, OnLinks, Params
-from onethrone.nemesis.wording import links_of
+from onethrone.nemesis.formatting import describe_links
+from onethrone.nemesis.kinds.base import FaultTemplate, OnLinks, Params
 
 
 class Partition(OnLinks):
@@ -14,33 +14,33 @@ class Partition(OnLinks):
     doc = "Packets between servers vanish, by the shape of the grudge."
     effect = "drops"
     deposing = (
-        Card(name, "leader", "isolate", place=5),
-        Card(name, "majority-without-leader", "split", place=6),
+        FaultTemplate(name, "leader", "isolate", rank=5),
+        FaultTemplate(name, "majority-without-leader", "split", rank=6),
     )
     others = (
-        Card(name, "", "halves"),
-        Card(name, "", "majorities-ring"),
-        Card(name, "leader", "bridge"),
-        Card(name, "random", "bridge"),
-        Card(name, "leader", "one-way"),
-        Card(name, "leader", "deaf"),
-        Card(name, "leader", "mute"),
-        Card(name, "follower", "isolate"),
-        Card(name, "majority-with-leader", "split"),
-        Card(name, "", "shatter", 0.2, 0.6),
+        FaultTemplate(name, "", "halves"),
+        FaultTemplate(name, "", "majorities-ring"),
+        FaultTemplate(name, "leader", "bridge"),
+        FaultTemplate(name, "random", "bridge"),
+        FaultTemplate(name, "leader", "one-way"),
+        FaultTemplate(name, "leader", "deaf"),
+        FaultTemplate(name, "leader", "mute"),
+        FaultTemplate(name, "follower", "isolate"),
+        FaultTemplate(name, "majority-with-leader", "split"),
+        FaultTemplate(name, "", "shatter", 0.2, 0.6),
     )
-    for_good = (Card(name, "", "isolate", place=5),)
+    permanent = (FaultTemplate(name, "", "isolate", rank=5),)
     long = (
-        Card(name, "", "shatter"),
-        Card(name, "", "halves"),
-        Card(name, "leader", "isolate"),
+        FaultTemplate(name, "", "shatter"),
+        FaultTemplate(name, "", "halves"),
+        FaultTemplate(name, "leader", "isolate"),
     )
     outlasts = True
     simplicity = 2
-    look = "cut"
+    style = "cut"
 
     def link(self, params: Params) -> dict[str, Any]:
         return {"drop": True}
 
-    def tell(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        return f"{links_of(value.get('grudge') or {})} {'cut' if begins else 'whole again'}"
+    def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
+        return f"{describe_links(value.get('grudge') or {})} {'cut' if begins else 'whole again'}"

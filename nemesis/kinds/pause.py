@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import Card, OnServers
+from onethrone.nemesis.kinds.base import FaultTemplate, OnServers
 
 
 class Pause(OnServers):
@@ -11,19 +11,19 @@ class Pause(OnServers):
         "The server is stopped where it is (SIGSTOP), or, if it is down, as soon as it starts; it continues at the end."
     )
     effect = "paused"
-    deposing = (Card(name, "leader", place=4),)
+    deposing = (FaultTemplate(name, "leader", rank=4),)
     others = (
-        Card(name, "random", low=0.02, high=0.3),
-        Card(name, "elected", low=0.02, high=0.3),
-        Card(name, "previous-leader"),
-        Card(name, "followers"),
-        Card(name, "minority"),
-        Card(name, "all", low=0.05, high=0.5),
+        FaultTemplate(name, "random", low=0.02, high=0.3),
+        FaultTemplate(name, "elected", low=0.02, high=0.3),
+        FaultTemplate(name, "previous-leader"),
+        FaultTemplate(name, "followers"),
+        FaultTemplate(name, "minority"),
+        FaultTemplate(name, "all", low=0.05, high=0.5),
     )
-    for_good = (Card(name, "", place=3),)
+    permanent = (FaultTemplate(name, "", rank=3),)
     outlasts = True
     simplicity = 1
-    look = "paused"
-    order = {"do": "pause"}
-    begun = ("is paused", "are paused")
-    over = ("goes on", "go on")
+    style = "paused"
+    request = {"do": "pause"}
+    start_verbs = ("is paused", "are paused")
+    stop_verbs = ("goes on", "go on")

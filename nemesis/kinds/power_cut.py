@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import OUTSIDE, Card, OnServers
+from onethrone.nemesis.kinds.base import POWER_COMMAND, FaultTemplate, OnServers
 
 
 class PowerCut(OnServers):
@@ -10,12 +10,14 @@ class PowerCut(OnServers):
     doc = "The host loses its power, and what was not synced is lost; at the end it boots, and its server is started."
     needs = "power"
     effect = "down"
-    deposing = (Card(name, "leader"),)
-    others = (Card(name, "follower"),)
-    for_good = (Card(name, ""),)
+    deposing = (FaultTemplate(name, "leader"),)
+    others = (FaultTemplate(name, "follower"),)
+    permanent = (FaultTemplate(name, ""),)
     by_default = False
-    apart = {"disk-full": "for disk-full a run keeps the servers' data in memory, where a power cut takes all of it"}
-    outside = True
-    look = "down"
-    order = {"do": "power-off", "by": OUTSIDE}
-    begun = ("dies in a power cut", "die in a power cut")
+    conflicts = {
+        "disk-full": "for disk-full a run keeps the servers' data in memory, where a power cut takes all of it"
+    }
+    whole_host = True
+    style = "down"
+    request = {"do": "power-off", "by": POWER_COMMAND}
+    start_verbs = ("dies in a power cut", "die in a power cut")

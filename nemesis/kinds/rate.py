@@ -5,14 +5,14 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.nemesis.kinds.base import BYTES_PER_S, Card, OnLinks, Params, log_uniform
+from onethrone.nemesis.kinds.base import BYTES_PER_S, FaultTemplate, OnLinks, Params, log_uniform
 
 
 class Rate(OnLinks):
     name = "rate"
     doc = "The links carry a limited number of bytes a second; the excess is dropped."
     params = {"bytes_per_s": BYTES_PER_S}
-    others = (Card(name, "", "shatter"), Card(name, "leader", "isolate"))
+    others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 8
 
     def link(self, params: Params) -> dict[str, Any]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import DELAY_MS, PERCENT, AtSender, Card, Params, log_uniform
+from onethrone.nemesis.kinds.base import DELAY_MS, PERCENT, AtSender, FaultTemplate, Params, log_uniform
 
 
 class Reorder(AtSender):
@@ -12,7 +12,7 @@ class Reorder(AtSender):
     doc = "A random share of the packets overtakes the others, which are delayed."
     needs = "netem"
     params = {"percent": PERCENT, "delay_ms": DELAY_MS}
-    others = (Card(name, "", "shatter"),)
+    others = (FaultTemplate(name, "", "shatter"),)
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"percent": rng.choice((5, 20, 50)), "delay_ms": log_uniform(rng, 5, 100)}

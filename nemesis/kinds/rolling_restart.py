@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from onethrone.nemesis.kinds.base import Card, Fault, FaultError, OnServers
+from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnServers
 
 
 class RollingRestart(OnServers):
@@ -18,10 +18,10 @@ class RollingRestart(OnServers):
         "again in the middle of its turn. The target `oldest` is each server once."
     )
     effect = "down"
-    deposing = (Card(name, "oldest", low=0.8, place=10), Card(name, "leader", low=0.8, place=10))
-    look = "down"
-    order = {"do": "kill", "how": "stop"}
-    begun = ("is stopped", "are stopped")
+    deposing = (FaultTemplate(name, "oldest", low=0.8, rank=10), FaultTemplate(name, "leader", low=0.8, rank=10))
+    style = "down"
+    request = {"do": "kill", "how": "stop"}
+    start_verbs = ("is stopped", "are stopped")
 
     def check_params(self, fault: Fault) -> None:
         if fault.for_s is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from onethrone.nemesis.kinds.base import BYTES_PER_S, AtSender, Card, Params, log_uniform
+from onethrone.nemesis.kinds.base import BYTES_PER_S, AtSender, FaultTemplate, Params, log_uniform
 
 
 class Slow(AtSender):
@@ -12,7 +12,7 @@ class Slow(AtSender):
     doc = "Packets queue at their sender and arrive late, at a limited number of bytes a second."
     needs = "tbf"
     params = {"bytes_per_s": BYTES_PER_S}
-    others = (Card(name, "", "shatter"), Card(name, "leader", "isolate"))
+    others = (FaultTemplate(name, "", "shatter"), FaultTemplate(name, "leader", "isolate"))
     simplicity = 9
 
     def draw(self, rng: random.Random, variant: str) -> Params:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from onethrone.nemesis.kinds.base import Card, OnServers
+from onethrone.nemesis.kinds.base import FaultTemplate, OnServers
 
 
 class LeaderStepsDown(OnServers):
     name = "step-down"
     doc = "The server is asked to give up the lead; one that does not lead goes on as before."
-    needs = "asking"
+    needs = "step-down"
     effect = "-"
-    others = (Card(name, "leader", low=0.02, high=0.1), Card(name, "elected", low=0.02, high=0.1))
-    order = {"do": "ask"}
-    begun = ("is asked to step down", "are asked to step down")
-    over = ("may lead again", "may lead again")
+    others = (FaultTemplate(name, "leader", low=0.02, high=0.1), FaultTemplate(name, "elected", low=0.02, high=0.1))
+    request = {"do": "ask"}
+    start_verbs = ("is asked to step down", "are asked to step down")
+    stop_verbs = ("may lead again", "may lead again")

@@ -31,7 +31,7 @@ def test_a_partition_of_five_hosts_is_verified_within_50_ms_and_begins_within_10
             )
             resolved = resolve(fault, view, seed=number)
             asked = time.monotonic_ns()
-            answers = hosts.injectors.send_all(resolved.orders(hosts.addresses), DEADLINE_S)
+            answers = hosts.injectors.send_all(resolved.requests(hosts.addresses), DEADLINE_S)
             in_place_ms.append((time.monotonic_ns() - asked) / 1e6)
             assert all(answer.ok and answer.verified["rules"] for answer in answers.values())
             began = [answer.began_ns for answer in answers.values()]

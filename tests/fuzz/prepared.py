@@ -183,7 +183,7 @@ def _stopping() -> Iterator[None]:
     hosts_for = onethrone.harness.hosts.provision.registry.hosts_for
 
     def hosts(spec: Any, *say: Any) -> Any:
-        return started() if spec.made else hosts_for(spec, *say)
+        return started() if spec.provisioned else hosts_for(spec, *say)
 
     command: Any = onethrone.harness.cli.simulate
     real = command.RunRecipe.run

@@ -17,7 +17,7 @@ from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.conductor import ConductorOnHosts
-from onethrone.nemesis.faults import Fault, Order, When
+from onethrone.nemesis.faults import Fault, Request, When
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
 
@@ -28,16 +28,16 @@ DEADLINE_S = 60
 @pytest.fixture(autouse=True)
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing is gained here by waiting between two tries."""
-    monkeypatch.setattr("onethrone.nemesis.conductor.UNDO_AGAIN_S", 0.01)
+    monkeypatch.setattr("onethrone.nemesis.scheduler.UNDO_AGAIN_S", 0.01)
 
 
 FREEZE = Fault(id="f1", kind="clock", at_s=0.0, for_s=0.1, targets="random", params={"change": "freeze"})
 PAUSE = Fault(id="f2", kind="pause", at_s=0.05, for_s=0.1, targets="all")
 
-SendAll = Callable[[Mapping[str, Order], float], Mapping[str, Answer]]
+SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
 
 
-def yes(orders: Mapping[str, Order]) -> dict[str, Answer]:
+def yes(orders: Mapping[str, Request]) -> dict[str, Answer]:
     return {host: Answer(ok=True, verified={"rate": 1.0}) for host in orders}
 
 
@@ -61,7 +61,7 @@ def steps(ops: list[Op], fault: Fault = FREEZE) -> list[str]:
 def test_a_stop_that_hosts_refuse_is_sent_again_until_they_confirm_it(tmp_path: Path) -> None:
     asked = 0
 
-    def refuse_twice(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def refuse_twice(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         nonlocal asked
         asked += 1
         if asked in (2, 3):
@@ -80,7 +80,7 @@ def test_a_host_that_does_not_answer_holds_up_no_other_fault(tmp_path: Path) -> 
     """The start of the first fault is answered only when the second one is over."""
     second_is_over = threading.Event()
 
-    def first_is_late(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def first_is_late(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         order = next(iter(orders.values()))
         if order["do"] == "clock":
             assert second_is_over.wait(DEADLINE_S)
@@ -97,7 +97,7 @@ def test_a_host_that_does_not_answer_holds_up_no_other_fault(tmp_path: Path) -> 
 def test_a_start_whose_sending_raises_is_undone_and_makes_the_run_incomplete(tmp_path: Path) -> None:
     """Hosts may have done it, and nobody knows."""
 
-    def break_once(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def break_once(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         if any(order["do"] == "clock" for order in orders.values()):
             raise RuntimeError("out of threads")
         return yes(orders)
@@ -134,7 +134,7 @@ def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
     observer = ClusterMonitor(record, HOSTS, (), progress)
     seen = []
 
-    def look(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def look(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         seen.append(observer.faults_in_force)
         return yes(orders)
 
@@ -154,7 +154,7 @@ def test_the_cut_of_act_one_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
         state = {"role": "LEADING", "leader": 2, "epoch": 1, "established": True}
         observer.report("n2", "state", state, controller_ns=time.monotonic_ns())
 
-    def end_the_run(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def end_the_run(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         record.failed.set()
         return yes(orders)
 
@@ -175,7 +175,7 @@ def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path
         seed=1, servers=3, duration_s=60, calm_s=0.0, majority_at_s=60, everyone_at_s=60, faults=(FREEZE,)
     )
 
-    def disk_is_full(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def disk_is_full(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         sent.extend(str(order["do"]) for order in orders.values())
         record.failure = "the disk is full"
         record.failed.set()
@@ -198,13 +198,13 @@ def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_bega
     record, progress = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True)
     sent: list[str] = []
 
-    def arm(orders: Mapping[str, Order], when: When, over: threading.Event) -> dict[str, Answer]:
+    def arm(orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, Answer]:
         if when.event == "elected":
             assert over.wait(DEADLINE_S)
         missed = dict.fromkeys(orders, Answer(ok=False, error="it was disarmed"))
         return missed if when.event == "elected" else {**missed, "n2": Answer(ok=True, verified={"late_ms": 1.0})}
 
-    def send_all(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def send_all(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         sent.extend(f"{host}: {order['do']}" for host, order in orders.items())
         return yes(orders)
 
@@ -244,7 +244,7 @@ class Servers:
         state = {"role": "LEADING" if host == "n3" else "FOLLOWING", "leader": 3, "epoch": 1, "established": True}
         self.observer.report(host, "state", state | {"phase": phase}, controller_ns=time.monotonic_ns())
 
-    def send_all(self, orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def send_all(self, orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         for host, order in orders.items():
             if order["do"] == "undo":
                 self.on_undo(self, host)
@@ -299,12 +299,12 @@ def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(t
     record, progress, disarmed = Recorder(tmp_path / "history.jsonl"), Progress(quiet=True), threading.Event()
     undone: list[bool] = []
 
-    def arm(orders: Mapping[str, Order], when: When, over: threading.Event) -> dict[str, Answer]:
+    def arm(orders: Mapping[str, Request], when: When, over: threading.Event) -> dict[str, Answer]:
         assert over.wait(DEADLINE_S)
         disarmed.set()
         return dict.fromkeys(orders, Answer(ok=False, error="it was disarmed"))
 
-    def send_all(orders: Mapping[str, Order], deadline_s: float) -> dict[str, Answer]:
+    def send_all(orders: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
         if all(order["do"] != "undo" for order in orders.values()):
             return yes(orders)
         undone.append(bool(undone) and disarmed.wait(DEADLINE_S))

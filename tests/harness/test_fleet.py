@@ -1,7 +1,7 @@
 """What a host's file says becomes history, or an op that says that it could not: from the file to the verdict.
 
 Nothing here needs a host.  The injector's own tail reads a file, its pushes are heard as from the channel, and the
-checkers judge the history (harness/runs/fleet.py, harness/hosts/injector_client.py, nemesis/injector/tails.py).
+checkers judge the history (harness/runs/fleet.py, harness/hosts/injector_client.py, nemesis/injector/file_streams.py).
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ from onethrone.harness.runs.fleet import EVENTS, Fleet
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.base import Ensemble, HostTime, Place, ProcessStarted, Said, Statement
 from onethrone.nemesis.faults import When
-from onethrone.nemesis.injector.stamps import stamp
-from onethrone.nemesis.injector.tails import LINE_MAX_BYTES, Tail
+from onethrone.nemesis.injector.daemon import stamp
+from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
 
 HOSTS = ("n1", "n2", "n3")
 
@@ -57,7 +57,7 @@ class Heard:
         )
         observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         self.fleet = Fleet(Plan(), cluster, made, "/d", msgspec.convert(value, RunOp), observer)
-        self.tails = {host: Tail(EVENTS, str(folder / host), 0) for host in HOSTS}
+        self.tails = {host: FileStream(EVENTS, str(folder / host), 0) for host in HOSTS}
         for host in HOSTS:
             injector = self.injector(host)
             injector._streams[EVENTS] = ("/d/events", 0)
@@ -394,7 +394,7 @@ def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
     after = NOW()
     heard.listen()
     tail = heard.tails["n2"]
-    heard.tails["n2"] = Tail(EVENTS, tail.path, tail.offset)  # a new channel, which knows of no earlier look
+    heard.tails["n2"] = FileStream(EVENTS, tail.path, tail.offset)  # a new channel, which knows of no earlier look
     heard.write("n2", b"state %d\n" % time.time_ns())
     heard.end()
     width_max = NOW() - began + 10**8

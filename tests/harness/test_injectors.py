@@ -14,7 +14,7 @@ from onethrone.harness import DeadlinePassed, HostError
 from onethrone.harness.hosts.injector_client import Answer, Injector, Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.nemesis.injector.stamps import stamp
+from onethrone.nemesis.injector.daemon import stamp
 from tests.harness.deadlines import returns_within
 
 MS = 1_000_000

@@ -67,13 +67,13 @@ def onethrone(*words: object) -> subprocess.CompletedProcess[str]:
 
 def test_a_scheme_and_a_number_are_hosts_to_be_made() -> None:
     spec = registry.parse("lab:3")
-    assert (spec.names, spec.made, spec.ssh_config) == (("n1", "n2", "n3"), True, None)
+    assert (spec.names, spec.provisioned, spec.ssh_config) == (("n1", "n2", "n3"), True, None)
     assert len(registry.parse(f"lab:{HOSTS_MAX}").names) == HOSTS_MAX
 
 
 def test_names_are_hosts_that_exist_in_their_order() -> None:
     spec = registry.parse(" c, a,b ", Path("x"))
-    assert (spec.names, spec.made, spec.ssh_config) == (("c", "a", "b"), False, Path("x"))
+    assert (spec.names, spec.provisioned, spec.ssh_config) == (("c", "a", "b"), False, Path("x"))
     assert registry.parse("ssh:c,a,b", Path("x")) == spec == registry.existing(("c", "a", "b"), Path("x"))
 
 
@@ -147,7 +147,7 @@ def test_hosts_that_are_made_have_an_ssh_config_of_their_own() -> None:
 
 def test_nothing_can_be_made_of_hosts_that_exist(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="nothing to make"):
-        registry.up(registry.parse("n1,n2"), tmp_path, standing=True)
+        registry.up(registry.parse("n1,n2"), tmp_path, persistent=True)
 
 
 def test_a_plan_that_moves_to_other_hosts_takes_no_address_of_the_old_ones_along() -> None:

@@ -1,10 +1,10 @@
-"""Between hosts of which one is gone (harness/hosts/reach.py); tests/lab/test_reach.py has the rest."""
+"""Between hosts of which one is gone (harness/hosts/reachability.py); tests/lab/test_reach.py has the rest."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.harness.hosts import reach
+from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.systems.base import ServerPort
 
@@ -14,7 +14,7 @@ def test_a_config_that_vanished_is_a_problem_of_its_hosts_and_ends_no_run(tmp_pa
     gone = tmp_path / "ssh_config"
     remotes = {name: Remote(name, gone) for name in ("n1", "n2")}
     addresses = {"n1": ("127.0.0.2",), "n2": ("127.0.0.3",)}
-    found = reach.again(remotes, addresses, [ServerPort(3888)], dict.fromkeys(remotes, ""))
+    found = reachability.recheck(remotes, addresses, [ServerPort(3888)], dict.fromkeys(remotes, ""))
     assert [problem.what for problem in found.problems] == [
         f"{name} could not be tried: {gone}: there is no such file" for name in remotes
     ]

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.hosts import reach_on_host
+from onethrone.harness.hosts import reachability_on_host
 from tests.addresses import network
 
 PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]
@@ -42,8 +42,8 @@ class Program:
 
 
 @contextlib.contextmanager
-def program(python: str, life_s: int = DEADLINE_S, try_s: float = reach_on_host.TRY_S) -> Iterator[Program]:
-    source = Path(reach_on_host.__file__).read_text(encoding="utf-8")
+def program(python: str, life_s: int = DEADLINE_S, try_s: float = reachability_on_host.TRY_S) -> Iterator[Program]:
+    source = Path(reachability_on_host.__file__).read_text(encoding="utf-8")
     source = source.replace("\nif __name__ ==", f"\nTRY_S = {try_s}\nif __name__ ==")
     command = [python, "-u", "-c", source, str(life_s)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:

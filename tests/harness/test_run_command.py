@@ -281,10 +281,10 @@ def test_a_schedule_that_hosts_cannot_do_is_refused_a_line_a_kind_with_the_kinds
         Fault("f2", "delay", 3.0, 1.0, "leader", params={"delay_ms": 50}),
         Fault("f3", "corrupt", 3.0, 1.0, "leader", params={"percent": 5}),
     )
-    abilities = {name: {"netem": "no netem here"} for name in names}
+    capabilities = {name: {"netem": "no netem here"} for name in names}
     schedule = Schedule(9, 3, 44.0, 2.0, 14.0, 22.0, faults)
     with pytest.raises(UsageError) as refused:
-        scheduling.choose(plan, system_of(plan), ensemble_of(plan), abilities, schedule)
+        scheduling.choose(plan, system_of(plan), ensemble_of(plan), capabilities, schedule)
     assert str(refused.value).splitlines() == [
         "schedule: n1, n2, n3 cannot do delay (f2): no netem here",
         "schedule: n1, n2, n3 cannot do corrupt (f3): no netem here",

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.hosts.ssh.named import named_hosts
+from onethrone.harness.hosts.ssh.host_names import host_names
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ from onethrone.harness.hosts.ssh.named import named_hosts
 def test_the_names_are_those_of_openssh(tmp_path: Path, text: str, names: list[str]) -> None:
     config = tmp_path / "config"
     config.write_bytes(text.encode("latin-1"))
-    assert named_hosts(config) == names
+    assert host_names(config) == names
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_openssh_knows_each_of_the_names_and_no_other_word(tmp_path: Path, line:
     for word in ("one", "two", "three", "#", "two#no"):
         command = ["ssh", "-G", "-F", str(config), "--", word]
         said = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True, stdin=subprocess.DEVNULL)
-        assert ("port 7777" in said.stdout.splitlines()) == (word in named_hosts(config)), word
+        assert ("port 7777" in said.stdout.splitlines()) == (word in host_names(config)), word
 
 
 def test_includes_are_followed_by_pattern_and_below_the_home_directory(
@@ -61,16 +61,16 @@ def test_includes_are_followed_by_pattern_and_below_the_home_directory(
     (tmp_path / "with space").write_text("Host e\n")
     config = tmp_path / "config"
     config.write_text(f'Include relative ~/.ssh/tilde gone "{tmp_path}/with space" # relative\nHost f\n')
-    assert named_hosts(config) == ["a", "b", "c", "d", "e", "f"]
+    assert host_names(config) == ["a", "b", "c", "d", "e", "f"]
 
 
 def test_a_circle_of_includes_ends(tmp_path: Path) -> None:
     config = tmp_path / "config"
     config.write_text(f"Include {config} {config}\n")
     with pytest.raises(UsageError, match="Include"):
-        named_hosts(config)
+        host_names(config)
 
 
 def test_a_config_that_cannot_be_read_is_named(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="cannot be read"):
-        named_hosts(tmp_path / "gone")
+        host_names(tmp_path / "gone")

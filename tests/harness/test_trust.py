@@ -371,7 +371,7 @@ import os, sys
 sys.path[:] = filter(None, sys.path)  # as for the installed command; children would inherit a -P
 from pathlib import Path
 from onethrone.harness.campaign.child import Child
-from onethrone.harness.hosts.outside import guardian
+from onethrone.harness.hosts.power_command import guardian
 from onethrone.harness.simulator.worker import make_processes
 from onethrone.harness.systems import pypi, registry
 

@@ -47,7 +47,7 @@ def test_a_storm_draws_it_and_its_schedule_is_read_again(kind: str) -> None:
 def test_a_host_is_asked_for_what_its_injector_understands(kind: str) -> None:
     resolved = resolve(made(kind), View(servers=("n1", "n2"), leader="n2"), seed=1)
     assert resolved.effects == [{"degraded": {"n1": ["n2"], "n2": ["n1"]}}]
-    orders = resolved.orders({"n1": ["10.0.0.1"], "n2": ["10.0.0.2"]})
+    orders = resolved.requests({"n1": ["10.0.0.1"], "n2": ["10.0.0.2"]})
     assert orders["n1"]["do"] == "net"
     assert net.check_links(orders["n1"]["links"]) == {"10.0.0.2": {"loss_percent": 20, "bytes_per_s": 4000}}
 
@@ -91,7 +91,7 @@ def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(kind: str) -
 
 def test_a_narrative_and_the_page_on_faults_name_it(kind: str) -> None:
     value = resolve(made(kind), View(servers=("n1", "n2"), leader="n2"), seed=1).value("start")
-    assert KINDS[kind].tell(True, ["n1", "n2"], value) == f"the links between n1 and n2 are disturbed ({kind})"
+    assert KINDS[kind].describe(True, ["n1", "n2"], value) == f"the links between n1 and n2 are disturbed ({kind})"
     assert f"| `{kind}` |" in catalogue()
 
 

@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Missing, Standing, parse_count
+from onethrone.harness.hosts.provision.base import Hosts, HostSpec, MissingTool, RunningHosts, parse_count
 
 PORT = 22022
 DEADLINE_S = 60.0
@@ -34,11 +34,11 @@ class ToyProvisioner:
     def parse(self, text: str) -> HostSpec:
         return HostSpec(self.scheme, tuple(f"t{number}" for number in range(1, parse_count(text) + 1)))
 
-    def missing(self) -> Sequence[Missing]:
-        gone = Missing("sshd", "each host's login", "openssh-server")
+    def missing_tools(self) -> Sequence[MissingTool]:
+        gone = MissingTool("sshd", "each host's login", "openssh-server")
         return [] if Path("/usr/sbin/sshd").exists() and "TOY_LACKS" not in os.environ else [gone]
 
-    def up(self, spec: HostSpec, directory: Path | None = None, *, standing: bool = False) -> Hosts:
+    def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
         from tests.addresses import network
 
         if directory is not None and directory.exists():
@@ -52,7 +52,7 @@ class ToyProvisioner:
         (path / "authorized_keys").write_text(keys["user"])
         (path / "known_hosts").write_text("".join(f"{name} {keys[name]}" for name in spec.names))
         (path / "ssh_config").write_text("".join(self._entry(path, *host) for host in addresses.items()))
-        pids = [self._serve(path, name, address, standing) for name, address in addresses.items()]
+        pids = [self._serve(path, name, address, persistent) for name, address in addresses.items()]
         (path / "toy.json").write_text(json.dumps(pids))
         until = time.monotonic() + DEADLINE_S
         for address in addresses.values():
@@ -87,7 +87,7 @@ class ToyProvisioner:
             assert time.monotonic() < until, f"process {pid} does not end"
             time.sleep(0.01)
 
-    def list(self) -> Sequence[Standing]:
+    def list(self) -> Sequence[RunningHosts]:
         return ()
 
     @staticmethod
@@ -103,7 +103,7 @@ class ToyProvisioner:
         )
 
     @staticmethod
-    def _serve(path: Path, name: str, address: str, standing: bool) -> int:
+    def _serve(path: Path, name: str, address: str, persistent: bool) -> int:
         config = path / f"{name}.sshd"
         config.write_text(
             f"ListenAddress {address}:{PORT}\nHostKey {path}/{name}.key\nAuthorizedKeysFile {path}/authorized_keys\n"
@@ -114,7 +114,7 @@ class ToyProvisioner:
         # As root it wants /run/sshd, which only a started service makes: give it one that nobody else sees.
         user = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
         command = ["unshare", *user, "--mount", "sh", "-c", _SERVE.format(config=config)]
-        if not standing:
+        if not persistent:
             command = ["setpriv", "--pdeathsig", "KILL", *command]
         null = subprocess.DEVNULL
         return subprocess.Popen(command, stdin=null, stdout=null, stderr=null, start_new_session=True).pid

@@ -13,10 +13,10 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.container import cgroups_of
+from onethrone.harness.hosts.provision.container_host import cgroups_of
 from onethrone.harness.hosts.provision.images import Image, Recipe
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.hosts.provision.rootless import PATH
+from onethrone.harness.hosts.provision.linux import PATH
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.ending import until_it_ends
 from tests.lab.sandbox import NEEDS_ROOT, Sandbox, sandbox
@@ -115,7 +115,7 @@ def test_a_machine_where_every_trial_fails_is_refused_with_the_reasons(image: Pa
 WITHOUT_ROOT = """
 import subprocess, sys, tempfile
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.hosts.provision.rootless import as_root
+from onethrone.harness.hosts.provision.linux import as_root
 image = tempfile.mkdtemp(dir="/var/tmp")
 subprocess.run(as_root("tar", "-C", image, "-xf", "image.tar"), check=True, timeout=120)
 try:

@@ -20,7 +20,7 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
-from onethrone.harness.hosts.provision import container
+from onethrone.harness.hosts.provision import container_host
 from onethrone.harness.hosts.provision.images import Recipe
 from tests.ending import until_it_ends
 from tests.lab.sandbox import DEADLINE_S, NEEDS_ROOT, Sandbox, output_of, sandbox
@@ -186,7 +186,7 @@ def test_nothing_but_the_image_is_left_when_controller_warden_and_keeper_are_kil
         controller = site.in_mid_run("killed", FULL, 200, "--hosts", kind.hosts, "--lease", str(6 * kind.lease_s))
         (folder,) = (trace for trace in box.traces() if trace.startswith("/var/tmp/"))
         killed = site.kill(controller, "harness[.]cli|provision[.]warden")
-        goes("the hosts", lambda: [*box.traces() - before, *container.cgroups_of(folder)], killed)
+        goes("the hosts", lambda: [*box.traces() - before, *container_host.cgroups_of(folder)], killed)
         until_it_ends(controller, 60)
         assert site.image is None or any(site.image.iterdir())
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.hosts import own_clock
-from onethrone.harness.hosts.check import HostReport, abilities, check_hosts, render
+from onethrone.harness.hosts import clock_permission
+from onethrone.harness.hosts.check import HostReport, capabilities, check_hosts, render
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.nemesis.faults import KINDS
@@ -55,43 +55,43 @@ def whats(report: HostReport, level: str) -> str:
     return "\n".join(finding.what for finding in report.findings if finding.level == level)
 
 
-def test_a_fine_host_is_usable_and_its_abilities_are_known(reports: dict[str, HostReport]) -> None:
+def test_a_fine_host_is_usable_and_its_capabilities_are_known(reports: dict[str, HostReport]) -> None:
     report = reports[FINE]
     assert report.usable
-    assert report.abilities["nft"] == report.abilities["faketime"] == report.abilities["tbf"] == ""
+    assert report.capabilities["nft"] == report.capabilities["faketime"] == report.capabilities["tbf"] == ""
     assert "root" in whats(report, "fine")
     assert report.facts["python"] in whats(report, "fine")
 
 
-def test_an_ability_agrees_with_what_the_kernel_does(lab: Lab, reports: dict[str, HostReport]) -> None:
+def test_an_capability_agrees_with_what_the_kernel_does(lab: Lab, reports: dict[str, HostReport]) -> None:
     with Remote(FINE, lab.ssh_config) as remote:
         tried = remote.run("tc qdisc add dev eth0 root netem delay 1ms && tc qdisc del dev eth0 root", check=False)
-    assert (tried.status == 0) == (reports[FINE].abilities["netem"] == "")
+    assert (tried.status == 0) == (reports[FINE].capabilities["netem"] == "")
 
 
 def test_every_need_of_a_fault_is_looked_at(reports: dict[str, HostReport]) -> None:
-    of_the_system_and_the_plan = {"asking", "host-clock"}
-    needs = {kind.needs for kind in KINDS.values() if not kind.outside}
-    assert needs - {"", *of_the_system_and_the_plan} <= reports[FINE].abilities.keys()
+    of_the_system_and_the_plan = {"step-down", "host-clock"}
+    needs = {kind.needs for kind in KINDS.values() if not kind.whole_host}
+    assert needs - {"", *of_the_system_and_the_plan} <= reports[FINE].capabilities.keys()
 
 
 def test_hosts_that_share_this_machines_clock_show_it_themselves(reports: dict[str, HostReport]) -> None:
     facts = reports[FINE].facts
     assert "namespace of its own" in facts["own_clock"]
-    assert "this machine's" in own_clock.why_not(facts)
-    assert "namespace of its own" in own_clock.why_not({**facts, "boot_id": "another"})
+    assert "this machine's" in clock_permission.why_not(facts)
+    assert "namespace of its own" in clock_permission.why_not({**facts, "boot_id": "another"})
 
 
-def test_a_missing_ability_has_its_reason_its_faults_and_its_remedy(reports: dict[str, HostReport]) -> None:
+def test_a_missing_capability_has_its_reason_its_faults_and_its_remedy(reports: dict[str, HostReport]) -> None:
     report = reports[NO_TOOLS]
     assert report.usable
-    assert report.abilities["nft"] != ""
-    assert "moved the clock by" in report.abilities["faketime"]
+    assert report.capabilities["nft"] != ""
+    assert "moved the clock by" in report.capabilities["faketime"]
     lacking = whats(report, "lacking")
     assert "partition" in lacking
     assert "clock" in lacking
     assert all(finding.remedy for finding in report.findings if finding.level != "fine")
-    assert abilities([report])[NO_TOOLS]["nft"] == report.abilities["nft"]
+    assert capabilities([report])[NO_TOOLS]["nft"] == report.capabilities["nft"]
 
 
 def test_root_without_a_capability_loses_only_the_faults_that_need_it_and_the_remedy_names_it() -> None:
@@ -102,13 +102,13 @@ def test_root_without_a_capability_loses_only_the_faults_that_need_it_and_the_re
         lab.ssh_config.write_text(config)
         first, second = check_hosts(list(lab.hosts), lab.ssh_config)
 
-    def remedy(report: HostReport, ability: str) -> str:
-        return "".join(finding.remedy for finding in report.findings if finding.what.startswith(f"no {ability} "))
+    def remedy(report: HostReport, capability: str) -> str:
+        return "".join(finding.remedy for finding in report.findings if finding.what.startswith(f"no {capability} "))
 
     assert "--cap-add SYS_ADMIN" in remedy(first, "mount")
-    for ability in ("nft", "tbf", "frames"):
-        assert first.abilities[ability] == ""
-        assert "--cap-add NET_ADMIN" in remedy(second, ability), ability
+    for capability in ("nft", "tbf", "frames"):
+        assert first.capabilities[capability] == ""
+        assert "--cap-add NET_ADMIN" in remedy(second, capability), capability
 
 
 def test_a_host_without_python_is_unusable(reports: dict[str, HostReport]) -> None:
@@ -131,7 +131,7 @@ def test_sudo_without_a_password_will_do(reports: dict[str, HostReport]) -> None
     # In a user namespace sudo belongs to nobody, and refuses to work for anybody.
     assert reports[SUDO].usable == (os.geteuid() == 0)
     if os.geteuid() == 0:
-        assert reports[SUDO].abilities["nft"] == ""
+        assert reports[SUDO].capabilities["nft"] == ""
 
 
 def test_a_host_that_is_not_there_is_unusable_and_the_others_are_looked_at(reports: dict[str, HostReport]) -> None:

@@ -58,12 +58,12 @@ def test_no_channel_is_made_to_a_host_that_is_away_and_its_connection_is_left_al
     """Whoever brings it back has commands under way, which a new connection would end."""
     injector = one.injectors["n1"]
     connection = injector._remote._connection
-    injector.away = True
+    injector.offline = True
     cut_channel(one)
     wait_for(lambda: injector._process is None, "the channel is given up")
     one.sh("n1", "sleep 3")
     assert injector._process is None
-    injector.away = False
+    injector.offline = False
     wait_for(lambda: injector.request("ping").ok, "there is a new channel")
     assert injector._remote._connection is connection
 

@@ -309,8 +309,8 @@ def test_wrong_usage_is_one_clear_line(one: Ensemble, arguments: str, says: str)
     assert "Traceback" not in done.stderr.decode()
 
 
-def test_abilities_are_found_by_trying(one: Ensemble) -> None:
-    able = one.ask("n1", "abilities")
+def test_capabilities_are_found_by_trying(one: Ensemble) -> None:
+    able = one.ask("n1", "capabilities")
     assert able["nft"] == ""
     assert able["faketime"] == ""
     assert able["tbf"] == ""

@@ -56,7 +56,7 @@ def test_a_partition_of_the_ensemble_is_carried_out_and_taken_back_by_its_orders
 ) -> None:
     fault = Fault(id="f1", kind="partition", at_s=0, for_s=1, targets="leader", shape="isolate")
     resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
-    answers = three.injectors.send_all(resolved.orders(three.addresses), DEADLINE_S)
+    answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
     assert all(answer.ok for answer in answers.values())
     pairs = [(a, b) for a in three.lab.hosts for b in three.lab.hosts if a != b]
     assert [pair for pair in pairs if packets.heard(*pair)] == [("n1", "n3"), ("n3", "n1")]
@@ -70,7 +70,7 @@ def test_the_kind_that_the_page_on_faults_writes_is_carried_out_by_hosts(three: 
         params = {"percent": 40, "bytes_per_s": 1e6}
         fault = Fault(id="f1", kind=kind, at_s=0, for_s=1, targets="leader", shape="deaf", params=params)
         resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
-        answers = three.injectors.send_all(resolved.orders(three.addresses), DEADLINE_S)
+        answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
         assert {host: answer.ok for host, answer in answers.items()} == {"n2": True}
         came = len(packets.heard("n1", "n2", 1000, gap_s=0))
         assert 480 < came < 720, "within 8 standard deviations of 600"
@@ -162,10 +162,10 @@ def test_a_fault_of_links_is_refused_if_one_peer_has_no_route(three: Ensemble, k
     params = {"bytes_per_s": 1000} if kind == "slow" else {"percent": 50}
     fault = Fault("f1", kind, 0.0, 1.0, targets="leader", shape="mute", params=params)
     resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
-    order = resolved.orders(three.addresses | {"n3": ("10.66.0.11",)})["n2"]
+    order = resolved.requests(three.addresses | {"n3": ("10.66.0.11",)})["n2"]
     assert three.refused("n2", **order) == "there is no route to 10.66.0.11"
     assert three.table("n2") == ""
-    assert three.ask("n2", **resolved.orders(three.addresses | {"n3": ("10.42.0.3", "10.66.0.11")})["n2"])["rules"]
+    assert three.ask("n2", **resolved.requests(three.addresses | {"n3": ("10.42.0.3", "10.66.0.11")})["n2"])["rules"]
 
 
 def test_a_queue_that_cannot_be_removed_is_not_reported_as_undone_at_the_second_try(three: Ensemble) -> None:

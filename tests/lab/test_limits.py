@@ -95,7 +95,7 @@ def test_an_attached_run_begins_and_kills_no_server_before_the_last_one_is_ready
 def test_a_server_that_does_not_start_again_ends_the_faults_and_is_named_until_it_is_repaired(
     lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("onethrone.nemesis.conductor.UNDO_AGAIN_S", 0.01)
+    monkeypatch.setattr("onethrone.nemesis.scheduler.UNDO_AGAIN_S", 0.01)
     outcome = kill_two(lab, tmp_path, "/run/no-such-command")
     assert lives(outcome)[3:] == ["n1 stopped"]
     assert outcome.exit_code == 255

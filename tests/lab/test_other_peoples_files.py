@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.hosts.provision import registry, warden
+from onethrone.harness.hosts.provision import registry, supervisor
 from onethrone.harness.hosts.provision.lab import Lab
 from tests.lab.sandbox import NEEDS_ROOT
 from tests.lab.test_run import until
@@ -31,7 +31,7 @@ def folder_with(path: Path, mark: str = '{"warden": 1, "ephemeral": true}') -> P
 def test_a_sweep_follows_no_link(tmp_path: Path) -> None:
     precious = folder_with(tmp_path / "other")
     (tmp_path / "lab").symlink_to("other")
-    warden.sweep_when_dead(str(tmp_path / "lab"))
+    supervisor.sweep_when_dead(str(tmp_path / "lab"))
     assert precious.exists()
 
 
@@ -60,7 +60,7 @@ def test_no_lab_is_kept_where_another_user_could_change_its_ssh_config(tmp_path:
 @pytest.mark.parametrize("mark", ['{"name": "mine"}', "[]", "text"])
 def test_down_refuses_a_folder_whose_lab_json_is_somebody_elses(tmp_path: Path, mark: str) -> None:
     precious = folder_with(tmp_path / "project", mark)
-    assert not warden.is_abandoned(str(precious.parent))
+    assert not supervisor.is_abandoned(str(precious.parent))
     with pytest.raises(UsageError):
         registry.provisioner("lab").down(precious.parent)
     assert precious.exists()

@@ -13,10 +13,10 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.hosts import reach
+from onethrone.harness.hosts import reachability
 from onethrone.harness.hosts.provision.base import Hosts
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.hosts.reach import Reach
+from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
@@ -77,13 +77,13 @@ def cluster_of(plan: Plan) -> Cluster:
         return found
 
 
-def looked_at(plan: Plan) -> Reach:
+def looked_at(plan: Plan) -> Reachability:
     """What `cluster` finds, without a look at each host."""
     config, ports = Path(plan.hosts.ssh_config), system_of(plan).profile().ports
     with contextlib.ExitStack() as stack:
         remotes = {name: stack.enter_context(Remote(name, config)) for name in NAMES}
         where = {"network": plan.hosts.network, "given": plan.hosts.addresses}
-        return reach.look(remotes, Hosts(NAMES, config), ports, dict.fromkeys(NAMES, ""), **where)  # type: ignore[arg-type]
+        return reachability.probe(remotes, Hosts(NAMES, config), ports, dict.fromkeys(NAMES, ""), **where)  # type: ignore[arg-type]
 
 
 def refusal(plan: Plan) -> list[str]:
@@ -92,7 +92,7 @@ def refusal(plan: Plan) -> list[str]:
     return [problem.what for problem in found.problems]
 
 
-def firsts(found: Cluster | Reach) -> list[str]:
+def firsts(found: Cluster | Reachability) -> list[str]:
     return [addresses[0] for addresses in found.addresses.values()]
 
 
@@ -209,9 +209,9 @@ def vagrant(lab: Lab) -> Path:
 def test_hosts_are_said_to_reach_each_other_only_where_there_are_two() -> None:
     one: dict[str, tuple[str, ...]] = {"n1": ("10.0.0.1",)}
     two = one | {"n2": ("10.0.0.2",)}
-    assert Reach(two).render().endswith("these reach each other: n1 at 10.0.0.1, n2 at 10.0.0.2")
-    assert Reach(one).render() == "between the hosts: not checked\n  n1 at 10.0.0.1 is the only usable host"
-    assert Reach({}).render() == "between the hosts: not checked\n  no host is usable"
+    assert Reachability(two).render().endswith("these reach each other: n1 at 10.0.0.1, n2 at 10.0.0.2")
+    assert Reachability(one).render() == "between the hosts: not checked\n  n1 at 10.0.0.1 is the only usable host"
+    assert Reachability({}).render() == "between the hosts: not checked\n  no host is usable"
 
 
 def test_an_address_that_every_host_has_is_nobodys_and_one_that_peers_reach_is_found(vagrant: Path) -> None:
@@ -268,8 +268,8 @@ def test_an_address_that_leads_to_another_host_is_no_address(lab: Lab) -> None:
     remotes = {name: Remote(name, lab.ssh_config) for name in NAMES}
     options = Hosts(NAMES, lab.ssh_config, {**made.addresses, "n2": "10.0.2.15"})
     try:
-        one = reach.look(remotes, made, PORTS, dict.fromkeys(NAMES, ""))
-        two = reach.look(remotes, options, PORTS, dict.fromkeys(NAMES, ""))
+        one = reachability.probe(remotes, made, PORTS, dict.fromkeys(NAMES, ""))
+        two = reachability.probe(remotes, options, PORTS, dict.fromkeys(NAMES, ""))
     finally:
         for remote in remotes.values():
             remote.close()

@@ -18,7 +18,7 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.root import SharedFolder
 from onethrone.harness.hosts.ssh.remote import QUICK_S, SLOWNESS_MAX, Remote
 from onethrone.harness.runs.cluster import connected
-from onethrone.nemesis.injector.deeds import ASKING_S
+from onethrone.nemesis.injector.actions import ASKING_S
 from tests.harness.deadlines import stopped
 from tests.harness.sshd import Sshd
 from tests.lab.injected import DIRECTORY, wait_for

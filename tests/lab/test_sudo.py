@@ -80,7 +80,7 @@ def test_a_folder_is_the_users_whatever_the_umask_and_goes_with_those_that_were_
         folder.run('umask 077; echo secret > "$1/injector/log"')
         with pytest.raises(HostError, match="Permission denied"):
             remote.get("/var/tmp/made/for/run/injector/log", tmp_path / "log")
-        folder.give()
+        folder.chown_to_login()
         remote.get("/var/tmp/made/for/run/injector/log", tmp_path / "log")
         assert remote.run("stat -c %a /var/tmp/made/for/run/injector/log").text == "600"
         remote.run("sudo -n touch /var/tmp/made/another")

@@ -16,9 +16,9 @@ import pytest
 
 from onethrone.harness import HostError
 from onethrone.harness.common.archive import build
-from onethrone.harness.hosts.boots import DEADLINE_S, boot_id
-from onethrone.harness.hosts.outside.command import POWER_OFF, POWER_ON, PowerOverHosts
+from onethrone.harness.hosts.power_command.client import POWER_OFF, POWER_ON, PowerController
 from onethrone.harness.hosts.provision import registry
+from onethrone.harness.hosts.reboots import DEADLINE_S, boot_id
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.workloads.base import ClientError, RegisterClient
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
@@ -39,7 +39,7 @@ ANSWER_S = 120
 class LoneServer:
     """A server on a machine of its own, and what it has promised."""
 
-    def __init__(self, remote: Remote, power: PowerOverHosts, options: str) -> None:
+    def __init__(self, remote: Remote, power: PowerController, options: str) -> None:
         self.remote, self.power, self.options = remote, power, options
         self.values = itertools.count(1)
         self.acknowledged: set[int] = set()
@@ -107,8 +107,11 @@ class LoneServer:
 @contextlib.contextmanager
 def lone_server(options: str = "") -> Iterator[LoneServer]:
     with registry.hosts_for(registry.parse("vms:1"), print) as made:
-        assert made.outside is not None
-        with Remote("n1", made.ssh_config, connect_deadline_s=60) as remote, PowerOverHosts(made.outside, 300) as power:
+        assert made.power_command is not None
+        with (
+            Remote("n1", made.ssh_config, connect_deadline_s=60) as remote,
+            PowerController(made.power_command, 300) as power,
+        ):
             for name, content in (
                 ("node.pyz", build("onethrone.node", compiled=True)),
                 ("zoo.cfg", CONFIG.encode()),

@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from onethrone.harness.hosts import own_clock
-from onethrone.harness.hosts.boots import await_boot, boot_id
+from onethrone.harness.hosts import clock_permission
 from onethrone.harness.hosts.check import check_hosts
 from onethrone.harness.hosts.injector_client import ARCHIVE, Injector
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.leftovers import clean
-from onethrone.harness.hosts.outside.command import PowerOverHosts, status
+from onethrone.harness.hosts.power_command.client import PowerController, status
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.base import Hosts
+from onethrone.harness.hosts.reboots import await_boot, boot_id
 from onethrone.harness.hosts.root import SharedFolder
 from onethrone.harness.hosts.ssh.remote import Remote
 from tests.lab.test_run import until
@@ -60,18 +60,18 @@ def started(remote: Remote) -> Iterator[Start]:
         yield lambda: stack.enter_context(Injectors({"n1": own}, f"{RUN}/injector", lease_s=15))["n1"]
 
 
-def test_a_machine_has_every_ability_and_a_network_that_leads_nowhere(made: Hosts, remote: Remote) -> None:
+def test_a_machine_has_every_capability_and_a_network_that_leads_nowhere(made: Hosts, remote: Remote) -> None:
     (report,) = check_hosts(made.names, made.ssh_config)
     assert report.usable, report.findings
-    assert set(report.abilities.values()) == {""}
-    assert own_clock.why_not(report.facts) == ""
+    assert set(report.capabilities.values()) == {""}
+    assert clock_permission.why_not(report.facts) == ""
     (route,) = remote.run("ip route").text.splitlines()
     assert "scope link" in route
 
 
 def test_a_frozen_machine_loses_the_time_and_one_without_power_what_was_not_synced(made: Hosts, remote: Remote) -> None:
-    assert made.outside is not None
-    with PowerOverHosts(made.outside, 60) as power:
+    assert made.power_command is not None
+    with PowerController(made.power_command, 60) as power:
         uptime = "cut -d' ' -f1 /proc/uptime"
         began, before = time.monotonic(), float(remote.run(uptime, deadline_s=120).text)
         power.do("freeze", "n1")
@@ -83,7 +83,7 @@ def test_a_frozen_machine_loses_the_time_and_one_without_power_what_was_not_sync
         boot = boot_id(remote)
         remote.run("echo synced > /root/synced && sync && echo lost > /root/lost", deadline_s=120)
         power.do("power-off", "n1")
-        assert status(made.outside, "n1") == "off"
+        assert status(made.power_command, "n1") == "off"
         power.do("power-on", "n1")
         await_boot(remote, SharedFolder(remote, "", RUN), "/root/none")
         assert boot_id(remote) != boot

@@ -60,10 +60,10 @@ def hosts() -> Iterator[Hosts]:
 
 def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str = "", act_s: float = 2) -> Path:
     """The folder of a complete run, in which each of these faults was verified and undone."""
-    assert hosts.outside is not None
+    assert hosts.power_command is not None
     (folder / "plan.toml").write_text(
         f"{PLAN}{plan}[hosts]\nnames = {list(hosts.names)}\nssh_config = '{hosts.ssh_config}'\n"
-        f"outside = {json.dumps(shlex.join(hosts.outside.command))}\n"
+        f"outside = {json.dumps(shlex.join(hosts.power_command.command))}\n"
     )
     # The acts wait for a server only if it is down by then, and a slow machine takes its time to lose its power.
     over_s = faults[-1]["at_s"] + faults[-1]["for_s"] + (25 if faults[-1]["kind"] == "power-cut" else 5)

@@ -15,14 +15,22 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.harness import HostError
-from onethrone.harness.hosts.outside.command import FREEZE, POWER_OFF, POWER_ON, THAW, PowerOverHosts, abilities, status
+from onethrone.harness.hosts.power_command.client import (
+    FREEZE,
+    POWER_OFF,
+    POWER_ON,
+    THAW,
+    PowerController,
+    capabilities,
+    status,
+)
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts, Outside
+from onethrone.harness.hosts.provision.base import Hosts, PowerCommand
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.runs import whole_hosts
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.whole_hosts import WholeHosts
-from onethrone.nemesis.faults import Order
+from onethrone.nemesis.faults import Request
 from tests.lab.injected import RUNNING, STOP, ensemble
 
 SWITCH = """\
@@ -60,17 +68,17 @@ def until(what: Callable[[], bool], deadline_s: float = 120) -> None:
 
 
 def test_a_frozen_host_stands_still_and_what_was_stopped_before_stays_stopped_when_it_goes_on(hosts: Hosts) -> None:
-    assert hosts.outside is not None
+    assert hosts.power_command is not None
     ssh = ["ssh", "-F", str(hosts.ssh_config), "n1"]
     with subprocess.Popen(
         [*ssh, f"sleep 600 & pid=$!; {STOP}; echo $pid $$; exec sleep 600"], stdout=subprocess.PIPE, text=True
     ) as login:
         assert login.stdout is not None
         stopped, running = login.stdout.readline().split()
-        with PowerOverHosts(hosts.outside, 30) as power:
+        with PowerController(hosts.power_command, 30) as power:
             power.do(FREEZE, "n1")
-            assert status(hosts.outside, "n1") == "frozen"
-            assert status(hosts.outside, "n2") == "running"
+            assert status(hosts.power_command, "n1") == "frozen"
+            assert status(hosts.power_command, "n2") == "running"
             power.do(THAW, "n1")
         look = [*ssh, f"cat /proc/{stopped}/stat /proc/{running}/stat; kill -9 {stopped} {running}"]
         stats = subprocess.run(look, capture_output=True, text=True, timeout=60, check=True).stdout.splitlines()
@@ -81,18 +89,18 @@ def test_a_frozen_host_stands_still_and_what_was_stopped_before_stays_stopped_wh
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "silent"])
 def test_what_a_controller_leaves_frozen_goes_on_when_it_is_killed_or_silent(hosts: Hosts, how: signal.Signals) -> None:
-    assert hosts.outside is not None
+    assert hosts.power_command is not None
     program = (
-        "import sys, time; from onethrone.harness.hosts.outside.command import *\n"
+        "import sys, time; from onethrone.harness.hosts.power_command.client import *\n"
         "from onethrone.harness.hosts.provision.base import *\n"
         "PowerOverHosts(Outside(tuple(sys.argv[1:])), 3).do(FREEZE, 'n2'); print('frozen', flush=True); time.sleep(600)"
     )
-    command = [sys.executable, "-c", program, *hosts.outside.command]
+    command = [sys.executable, "-c", program, *hosts.power_command.command]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as controller:
         assert controller.stdout is not None
         assert controller.stdout.readline() == "frozen\n"
         os.kill(controller.pid, how)
-        until(lambda: status(hosts.outside, "n2") == "running")  # type: ignore[arg-type]
+        until(lambda: status(hosts.power_command, "n2") == "running")  # type: ignore[arg-type]
         controller.kill()
 
 
@@ -100,11 +108,11 @@ def test_a_command_that_refuses_or_says_nonsense_is_a_reason_in_its_own_words(tm
     script = tmp_path / "cloud"
     script.write_text("#!/bin/sh\necho no such machine: $2 >&2; exit 3\n")
     script.chmod(0o755)
-    assert "no such machine: n1" in abilities(Outside((str(script),)), "n1")["freeze"]
-    assert "prints 'status n1'" in abilities(Outside(("echo",)), "n1")["power"]
-    assert "cannot be run" in abilities(Outside((str(tmp_path / "none"),)), "n1")["power"]
-    assert "outside" in abilities(None, "n1")["freeze"]
-    with pytest.raises(HostError, match="no such machine"), PowerOverHosts(Outside((str(script),)), 30) as power:
+    assert "no such machine: n1" in capabilities(PowerCommand((str(script),)), "n1")["freeze"]
+    assert "prints 'status n1'" in capabilities(PowerCommand(("echo",)), "n1")["power"]
+    assert "cannot be run" in capabilities(PowerCommand((str(tmp_path / "none"),)), "n1")["power"]
+    assert "outside" in capabilities(None, "n1")["freeze"]
+    with pytest.raises(HostError, match="no such machine"), PowerController(PowerCommand((str(script),)), 30) as power:
         power.do(FREEZE, "n1")
 
 
@@ -118,7 +126,7 @@ def test_a_host_that_runs_already_was_given_back_though_the_command_refuses_to_s
     )
     script.chmod(0o755)
     state.write_text("running")
-    with PowerOverHosts(Outside((str(script),)), 30) as power:
+    with PowerController(PowerCommand((str(script),)), 30) as power:
         power.do(POWER_OFF, "n1")
         (tmp_path / "broken").touch()
         with pytest.raises(HostError, match="cannot"):
@@ -135,7 +143,7 @@ def test_a_host_that_stays_frozen_is_named_with_the_command_that_thaws_it(tmp_pa
         f"#!/bin/sh\ncase $1 in\nstatus) cat {state};;\nfreeze) echo frozen | tee {state};;\n*) exit 1;;\nesac\n"
     )
     script.chmod(0o755)
-    power = PowerOverHosts(Outside((str(script),)), 30)
+    power = PowerController(PowerCommand((str(script),)), 30)
     power.do(FREEZE, "n1")
     assert power.close() == [f"n1 is still frozen: run `{script} thaw n1`"]
 
@@ -148,7 +156,7 @@ def test_a_controller_that_was_silent_for_a_lease_can_thaw_and_freeze_again(tmp_
         f"thaw) echo running | tee {state};;\nesac\n"
     )
     script.chmod(0o755)
-    with PowerOverHosts(Outside((str(script),)), 30) as power:
+    with PowerController(PowerCommand((str(script),)), 30) as power:
         power.do(FREEZE, "n1")
         assert power._guardian is not None
         power._guardian.kill()
@@ -167,19 +175,19 @@ def test_a_server_runs_on_where_the_power_was_not_cut_since_its_last_words_did_n
     script.chmod(0o755)
     with ensemble(1) as lab:
         pid = lab.start("n1", "import time\nwhile True: time.sleep(60)")
-        cluster = Cluster(lab.remotes, lab.addresses, {}, {}, Outside((str(script),)))
+        cluster = Cluster(lab.remotes, lab.addresses, {}, {}, PowerCommand((str(script),)))
         whole = WholeHosts(cluster, lab.injectors, 30, lambda _: None, lambda *_: None)
         monkeypatch.setattr(whole_hosts, "LAST_WORDS_S", 0.0)
         relay = lab.sh("n1", "pgrep -f '[i]njector.pyz attach'")
         lab.sh("n1", f"kill -STOP {relay}")  # else an answer may come before a starved controller looks for it
-        cut = whole.send_all({"n1": Order(do=POWER_OFF, fault="f1")})["n1"]
+        cut = whole.send_all({"n1": Request(do=POWER_OFF, fault="f1")})["n1"]
         lab.sh("n1", f"kill -CONT {relay} || true")  # a relay that is silent for long is replaced
         assert not cut.ok
         assert cut.unknown
         monkeypatch.undo()
-        assert whole.send_all({"n1": Order(do="undo", fault="f1")})["n1"].expect() == {"status": "running"}
+        assert whole.send_all({"n1": Request(do="undo", fault="f1")})["n1"].expect() == {"status": "running"}
         assert lab.state("n1", pid) in RUNNING
-        assert whole.send_all({"n1": Order(do="undo", fault="f1")})["n1"].expect() == {"not_in_force": True}
+        assert whole.send_all({"n1": Request(do="undo", fault="f1")})["n1"].expect() == {"not_in_force": True}
         assert whole.close() == []
     assert not (tmp_path / "asked").exists()
 

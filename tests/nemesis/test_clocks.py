@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.injector import clocks
-from onethrone.nemesis.injector.clocks import SECOND, FakeClock, library_start
+from onethrone.nemesis.injector import faketime
+from onethrone.nemesis.injector.faketime import SECOND, FakeClock, library_start
 
 
 def test_the_librarys_start_is_not_known_before_the_library_has_written_it(tmp_path: Path) -> None:
@@ -38,14 +38,14 @@ def test_a_probe_whose_server_is_gone_leaves_no_shared_memory(tmp_path: Path, mo
             super().__init__(*words, **how)
             probes.append(self.pid)
 
-    monkeypatch.setattr(clocks.subprocess, "Popen", Popen)  # type: ignore[attr-defined]
+    monkeypatch.setattr(faketime.subprocess, "Popen", Popen)  # type: ignore[attr-defined]
 
     def left() -> list[str]:
         own = tuple(f"faketime_{kind}_{pid}" for kind in ("shm", "sem") for pid in probes)
         return [name for name in os.listdir("/dev/shm") if own and name.endswith(own)]
 
     seen = False
-    for wait_s in clocks.probe(FakeClock(str(tmp_path / "clock"), "monotonic"), gone.pid, 0.05):
+    for wait_s in faketime.probe(FakeClock(str(tmp_path / "clock"), "monotonic"), gone.pid, 0.05):
         time.sleep(wait_s)
         seen = seen or bool(left())
     assert seen, "the library made none, so this shows nothing"

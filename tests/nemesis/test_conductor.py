@@ -9,21 +9,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import onethrone.nemesis.conductor
-from onethrone.nemesis.conductor import (
-    UNDO_TRIES,
-    Arm,
-    Conductor,
-    Dispatch,
-    Due,
-    HostAnswer,
-    Note,
-    Retry,
-    StopAfter,
-    ToDo,
-)
+import onethrone.nemesis.scheduler
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.scheduler import (
+    UNDO_TRIES,
+    Arm,
+    Commands,
+    Dispatch,
+    HostAnswer,
+    NemesisScheduler,
+    RecordOp,
+    Retry,
+    StopAfter,
+    TimelineEntry,
+)
 from onethrone.nemesis.storm import draw
 from onethrone.nemesis.targets import View
 
@@ -37,39 +37,39 @@ KILL_TWO = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="followers")
 FOR_GOOD = Fault(id="f1", kind="pause", at_s=1.0, targets="leader")
 
 
-def conductor_of(*faults: Fault) -> Conductor:
-    return Conductor(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, faults))
+def conductor_of(*faults: Fault) -> NemesisScheduler:
+    return NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, faults))
 
 
-def due(conductor: Conductor, step: str, fault_id: str, view: View = VIEW) -> ToDo:
+def due(conductor: NemesisScheduler, step: str, fault_id: str, view: View = VIEW) -> Commands:
     entry = next(d for d in conductor.timeline() if d.step == step and d.fault and d.fault.id == fault_id)
-    return conductor.due(entry, view)
+    return conductor.on_due(entry, view)
 
 
-def answered(conductor: Conductor, answers: Mapping[str, HostAnswer], fault_id: str = "f1") -> ToDo:
-    return conductor.answered(fault_id, answers, 2.5)
+def answered(conductor: NemesisScheduler, answers: Mapping[str, HostAnswer], fault_id: str = "f1") -> Commands:
+    return conductor.on_answers(fault_id, answers, 2.5)
 
 
-def said(todo: ToDo) -> list[str]:
+def said(todo: Commands) -> list[str]:
     """Each of them in a word or two: `invoke start`, `ok stop`, `send stop`, `retry`."""
     words = []
     for what in todo:
-        if isinstance(what, Note):
+        if isinstance(what, RecordOp):
             words.append(f"{what.type} {what.value['step']}")
         else:
             words.append(f"send {what.step}" if isinstance(what, Dispatch) else "retry")
     return words
 
 
-def notes(todo: ToDo) -> list[Note]:
-    return [what for what in todo if isinstance(what, Note)]
+def notes(todo: Commands) -> list[RecordOp]:
+    return [what for what in todo if isinstance(what, RecordOp)]
 
 
 def test_a_fault_is_written_before_it_is_sent() -> None:
     todo = due(conductor_of(KILL), "start", "f1")
     assert said(todo) == ["invoke start", "send start"]
     note, send = todo
-    assert isinstance(note, Note)
+    assert isinstance(note, RecordOp)
     assert isinstance(send, Dispatch)
     assert note.value["hosts"] == ["n2"]
     assert send.resolved.hosts == ("n2",)
@@ -88,7 +88,7 @@ def test_a_fault_is_in_force_with_the_evidence_of_all_its_hosts() -> None:
     conductor = conductor_of(KILL_TWO)
     due(conductor, "start", "f1")
     [ok] = answered(conductor, {"n1": YES._replace(began=9), "n3": YES})
-    assert isinstance(ok, Note)
+    assert isinstance(ok, RecordOp)
     assert ok.type == "ok"
     assert ok.value["evidence"] == {"n1": {"gone": True}, "n3": {"gone": True}}
     assert list(ok.value["began"].items()) == [("n3", 5), ("n1", 9)]
@@ -134,7 +134,7 @@ def test_a_stop_that_came_before_the_start_had_failed_is_dropped() -> None:
     due(conductor, "start", "f1")
     due(conductor, "stop", "f1")
     assert said(answered(conductor, {"n2": NO})) == ["fail start"]
-    assert conductor.take_back() == []
+    assert conductor.undo_all() == []
 
 
 @pytest.mark.parametrize("refusals", [0, 1, 2])
@@ -147,7 +147,7 @@ def test_a_stop_that_does_not_show_is_sent_again_until_it_does(refusals: int) ->
         todo = answered(conductor, {"n2": NO})
         assert said(todo) == ["info stop", "retry"]
         assert notes(todo)[0].value["evidence"] == {}
-        assert said(conductor.again("f1")) == ["invoke stop", "send stop"]
+        assert said(conductor.on_timer("f1")) == ["invoke stop", "send stop"]
     assert said(answered(conductor, {"n2": YES})) == ["ok stop"]
 
 
@@ -158,10 +158,10 @@ def test_a_stop_that_never_shows_is_given_up() -> None:
     todo = due(conductor, "stop", "f1")
     for _ in range(UNDO_TRIES - 1):
         assert said(answered(conductor, {"n2": NO})) == ["info stop", "retry"]
-        todo = conductor.again("f1")
+        todo = conductor.on_timer("f1")
     assert said(todo) == ["invoke stop", "send stop"]
     assert said(answered(conductor, {"n2": NO})) == ["info stop"]
-    assert conductor.take_back() == []
+    assert conductor.undo_all() == []
 
 
 def test_what_a_fault_for_good_holds_is_broken_from_its_start_to_the_end_of_its_stop() -> None:
@@ -198,15 +198,15 @@ def test_at_the_end_everything_in_force_is_taken_back_once() -> None:
     answered(conductor, {"n2": YES})
     [_, send] = due(conductor, "start", "f2")
     assert isinstance(send, Dispatch)
-    assert said(conductor.take_back()) == ["invoke stop", "send stop"]
-    assert conductor.take_back() == [], "f1 is being stopped, and f2 is not yet in force"
+    assert said(conductor.undo_all()) == ["invoke stop", "send stop"]
+    assert conductor.undo_all() == [], "f1 is being stopped, and f2 is not yet in force"
     then = answered(conductor, dict.fromkeys(send.resolved.hosts, YES), "f2")
     assert said(then) == ["ok start", "invoke stop", "send stop"]
 
 
 def test_a_phase_is_an_op_of_the_controller() -> None:
-    assert conductor_of().due(Due(0.0, "phase", phase="calm"), VIEW) == [
-        Note("controller", "info", "phase", {"phase": "calm"})
+    assert conductor_of().on_due(TimelineEntry(0.0, "phase", phase="calm"), VIEW) == [
+        RecordOp("controller", "info", "phase", {"phase": "calm"})
     ]
 
 
@@ -219,8 +219,8 @@ def test_at_one_instant_first_come_the_stops_then_the_phase_then_the_starts() ->
 
 
 def test_the_example_in_its_docstring_is_true() -> None:
-    assert doctest.testmod(onethrone.nemesis.conductor).attempted
-    assert not doctest.testmod(onethrone.nemesis.conductor).failed
+    assert doctest.testmod(onethrone.nemesis.scheduler).attempted
+    assert not doctest.testmod(onethrone.nemesis.scheduler).failed
 
 
 ANSWERS = st.sampled_from([YES, YES, YES, NO, NOBODY_KNOWS])
@@ -232,15 +232,15 @@ def test_whatever_hosts_answer_and_whenever_each_invoke_has_one_end_and_nothing_
 ) -> None:
     """The orders under way are answered in any order between what is due, and the schedule may break off anywhere."""
     schedule = draw(seed, 3, 30.0, triggers=data.draw(st.sampled_from((0.0, 0.7))), events=("elected",))
-    conductor = Conductor(schedule)
+    conductor = NemesisScheduler(schedule)
     under_way: list[Dispatch | Arm | Retry | StopAfter] = []
-    open_: dict[str, Note] = {}
+    open_: dict[str, RecordOp] = {}
     happened: set[str] = set()
     undone: set[str] = set()
 
-    def take(todo: ToDo) -> None:
+    def take(todo: Commands) -> None:
         for what in todo:
-            if not isinstance(what, Note):
+            if not isinstance(what, RecordOp):
                 if isinstance(what, Dispatch):
                     assert what.resolved.fault.id in open_, "it is sent, and is not in the history"
                 if isinstance(what, Arm):
@@ -263,20 +263,20 @@ def test_whatever_hosts_answer_and_whenever_each_invoke_has_one_end_and_nothing_
         what = under_way.pop(number)
         fault_id = what.fault.id if isinstance(what, Arm) else what.resolved.fault.id
         if isinstance(what, Retry | StopAfter):
-            take(conductor.again(fault_id))
+            take(conductor.on_timer(fault_id))
         elif isinstance(what, Arm):
-            take(conductor.reported(fault_id, {host: data.draw(ANSWERS) for host in what.hosts}, VIEW))
+            take(conductor.on_trigger(fault_id, {host: data.draw(ANSWERS) for host in what.hosts}, VIEW))
         else:
-            take(conductor.answered(fault_id, {host: data.draw(ANSWERS) for host in what.resolved.hosts}, 1.0))
+            take(conductor.on_answers(fault_id, {host: data.draw(ANSWERS) for host in what.resolved.hosts}, 1.0))
 
     timeline = conductor.timeline()
     for entry in timeline[: data.draw(st.integers(0, len(timeline)))]:
-        take(conductor.due(entry, View(servers=("n1", "n2", "n3"), leader="n1", broken=frozenset(conductor.broken))))
+        take(conductor.on_due(entry, View(servers=("n1", "n2", "n3"), leader="n1", broken=frozenset(conductor.broken))))
         for _ in range(data.draw(st.integers(0, len(under_way)))):
             answer_one()
-    take(conductor.take_back())
+    take(conductor.undo_all())
     while under_way:
         answer_one()
     assert not open_
     assert undone == happened
-    assert conductor.take_back() == []
+    assert conductor.undo_all() == []

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.nemesis.injector import disks, inotify
-from onethrone.nemesis.injector.disks import WatchedDisks
+from onethrone.nemesis.injector import inotify, state_files
 from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.state_files import WatchedDisks
 
 
 class Watched:
@@ -74,6 +74,6 @@ def test_where_the_kernel_cannot_watch_every_look_reads_every_file(
 
 
 def test_what_would_take_too_long_to_read_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "vote").write_bytes(bytes(disks.BYTES_MAX + 1))
+    (tmp_path / "vote").write_bytes(bytes(state_files.BYTES_MAX + 1))
     with pytest.raises(Refused, match="hold more than"):
-        disks.read([str(tmp_path / "vote")])
+        state_files.read([str(tmp_path / "vote")])

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.faults import KINDS, Fault, FaultError, Resolved, apart, catalogue, check, resolve
+from onethrone.nemesis.faults import KINDS, Fault, FaultError, Resolved, catalogue, check, conflicts, resolve
 from onethrone.nemesis.targets import View
 
 VIEW = View(servers=("n1", "n2", "n3"), leader="n2", previous_leaders=("n1",))
@@ -69,7 +69,7 @@ def test_the_history_gets_hosts_grudge_and_parameters_before_anything_is_sent() 
 
 
 def test_a_host_is_asked_to_drop_every_address_of_whom_it_bears_a_grudge() -> None:
-    assert fault("partition", shape="mute").orders(ADDRESSES) == {
+    assert fault("partition", shape="mute").requests(ADDRESSES) == {
         host: {"do": "net", "fault": "f1", "links": {"10.0.0.2": {"drop": True}, "fd00::2": {"drop": True}}}
         for host in ("n1", "n3")
     }
@@ -77,14 +77,16 @@ def test_a_host_is_asked_to_drop_every_address_of_whom_it_bears_a_grudge() -> No
 
 def test_what_a_kernel_does_to_packets_that_are_sent_is_asked_of_the_sender() -> None:
     link = {"delay": {"delay_ms": 50}}
-    assert fault("delay", shape="deaf", delay_ms=50).orders(ADDRESSES) == {
+    assert fault("delay", shape="deaf", delay_ms=50).requests(ADDRESSES) == {
         host: {"do": "net", "fault": "f1", "links": {"10.0.0.2": link, "fd00::2": link}, "routed": ["10.0.0.2"]}
         for host in ("n1", "n3")
     }
 
 
 def test_the_host_that_dies_is_cut_off_before_its_server_is_killed() -> None:
-    assert fault("host-kill").orders(ADDRESSES) == {"n2": {"do": "kill", "how": "kill", "isolate": True, "fault": "f1"}}
+    assert fault("host-kill").requests(ADDRESSES) == {
+        "n2": {"do": "kill", "how": "kill", "isolate": True, "fault": "f1"}
+    }
 
 
 def test_undo_goes_to_the_hosts_that_acted() -> None:
@@ -125,14 +127,14 @@ def test_a_fault_that_makes_no_sense_is_refused_with_its_field(wrong: dict[str, 
 
 def test_kinds_that_spoil_each_other_are_not_in_one_run() -> None:
     spoiling = {"power-cut", "host-clock", "disk-full", "disk-lying"}
-    assert apart(["kill", "power-cut", "clock"]) == apart(KINDS.keys() - spoiling) == []
-    assert [why.split(":")[0] for why in apart(["disk-full", "power-cut", "host-clock", "clock"])] == [
+    assert conflicts(["kill", "power-cut", "clock"]) == conflicts(KINDS.keys() - spoiling) == []
+    assert [why.split(":")[0] for why in conflicts(["disk-full", "power-cut", "host-clock", "clock"])] == [
         "power-cut and disk-full cannot be in one run",
         "host-clock and clock cannot be in one run",
     ]
 
 
-def test_every_kind_says_what_it_does_and_names_an_ability_that_hosts_are_asked_for() -> None:
+def test_every_kind_says_what_it_does_and_names_an_capability_that_hosts_are_asked_for() -> None:
     assert {kind.needs for kind in KINDS.values()} <= {
         "",
         "nft",
@@ -142,7 +144,7 @@ def test_every_kind_says_what_it_does_and_names_an_ability_that_hosts_are_asked_
         "dup",
         "faketime",
         "mount",
-        "asking",
+        "step-down",
         "freeze",
         "power",
         "host-clock",
@@ -156,11 +158,11 @@ def test_the_page_on_faults_is_what_the_code_says() -> None:
     assert page.read_text(encoding="utf-8") == catalogue(), "run: python -m onethrone.nemesis.faults > docs/faults.md"
 
 
-def test_the_page_on_hosts_names_for_each_ability_the_faults_that_need_it() -> None:
+def test_the_page_on_hosts_names_for_each_capability_the_faults_that_need_it() -> None:
     page = (Path(__file__).parents[2] / "docs" / "hosts.md").read_text(encoding="utf-8")
-    table = page.partition("| ability |")[2].partition("\n\n")[0]
+    table = page.partition("| capability |")[2].partition("\n\n")[0]
     rows = [[cell.strip(" `") for cell in line.split("|")[1:4]] for line in table.splitlines()[2:]]
     needs: dict[str, list[str]] = {}
     for kind in KINDS.values():
         needs.setdefault(kind.needs or "-", []).append(kind.name)
-    assert {ability: faults.replace("`", "").split(", ") for ability, _, faults in rows} == needs
+    assert {capability: faults.replace("`", "").split(", ") for capability, _, faults in rows} == needs

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 from onethrone.nemesis import storm
-from onethrone.nemesis.conductor import START, STOP, Conductor, Dispatch, Due, HostAnswer, Note
 from onethrone.nemesis.faults import KINDS, Fault, When, resolve
 from onethrone.nemesis.grudges import AIMED
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken, within
 from onethrone.nemesis.schedule import Schedule
+from onethrone.nemesis.scheduler import START, STOP, Dispatch, HostAnswer, NemesisScheduler, RecordOp, TimelineEntry
 from onethrone.nemesis.targets import View, pick, rng_of
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
@@ -24,14 +24,14 @@ def schedule(*faults: Fault, servers: int = 5) -> Schedule:
 
 def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:
     """The hosts that get orders while the schedule is carried out, at each step; who leads changes all the time."""
-    conductor, in_force, seen = Conductor(drawn, limits), dict[str, set[str]](), []
+    conductor, in_force, seen = NemesisScheduler(drawn, limits), dict[str, set[str]](), []
     leader = itertools.cycle(leaders)
     for due in conductor.timeline():
-        todo = conductor.due(due, View(FIVE, leader=next(leader), broken=frozenset(conductor.broken)))
+        todo = conductor.on_due(due, View(FIVE, leader=next(leader), broken=frozenset(conductor.broken)))
         for what in todo:
             if isinstance(what, Dispatch):
                 fault = what.resolved.fault.id
-                conductor.answered(fault, {host: HostAnswer(True, {}) for host in what.resolved.hosts}, 1.0)
+                conductor.on_answers(fault, {host: HostAnswer(True, {}) for host in what.resolved.hosts}, 1.0)
                 if what.step == START:
                     in_force[fault] = broken(what.resolved.effects)
                     seen.append(set(what.resolved.acting))
@@ -58,22 +58,22 @@ def test_without_limits_nothing_is_left_out() -> None:
 
 
 def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_spared() -> None:
-    conductor = Conductor(schedule(Fault("f1", "kill", 4.0, 2.0, "leader")), Limits(never=("n2",)))
+    conductor = NemesisScheduler(schedule(Fault("f1", "kill", 4.0, 2.0, "leader")), Limits(never=("n2",)))
     start = next(due for due in conductor.timeline() if due.step == START)
-    invoke, fail = conductor.due(start, View(FIVE, leader="n2"))
-    assert isinstance(fail, Note)
+    invoke, fail = conductor.on_due(start, View(FIVE, leader="n2"))
+    assert isinstance(fail, RecordOp)
     assert (fail.type, fail.error) == ("fail", "nobody to hit: leader (n2, which may never be hit)")
-    assert isinstance(invoke, Note)
+    assert isinstance(invoke, RecordOp)
     assert invoke.value["hosts"] == []
 
 
 def test_a_second_fault_is_refused_while_another_server_is_down() -> None:
     faults = (Fault("f1", "kill", 4.0, 20.0, "leader"), Fault("f2", "pause", 5.0, 2.0, "leader"))
-    conductor = Conductor(schedule(*faults), Limits(max_down=1))
+    conductor = NemesisScheduler(schedule(*faults), Limits(max_down=1))
     first, second = (due for due in conductor.timeline() if due.step == START)
-    assert isinstance(conductor.due(first, View(FIVE, leader="n1"))[1], Dispatch)
-    _, fail = conductor.due(second, View(FIVE, leader="n2"))
-    assert isinstance(fail, Note)
+    assert isinstance(conductor.on_due(first, View(FIVE, leader="n1"))[1], Dispatch)
+    _, fail = conductor.on_due(second, View(FIVE, leader="n2"))
+    assert isinstance(fail, RecordOp)
     assert fail.error == "n1 and n2 would be broken at the same time, and at most 1 server may be"
 
 
@@ -81,13 +81,13 @@ YES, NO = HostAnswer(True, {}), HostAnswer(False, {}, "it does not start")
 FIRST, SECOND = Fault("f1", "kill", 4.0, 2.0, "leader"), Fault("f2", "kill", 8.0, 2.0, "leader")
 
 
-def step(conductor: Conductor, what: str, fault: Fault, view: View, answer: HostAnswer = YES) -> str | None:
+def step(conductor: NemesisScheduler, what: str, fault: Fault, view: View, answer: HostAnswer = YES) -> str | None:
     """Starts or stops the fault, with this answer from its hosts.  Returns why it was not sent."""
-    last = conductor.due(Due(0.0, what, fault=fault), view)[-1]
-    if isinstance(last, Note):
+    last = conductor.on_due(TimelineEntry(0.0, what, fault=fault), view)[-1]
+    if isinstance(last, RecordOp):
         return last.error
     assert isinstance(last, Dispatch)
-    conductor.answered(fault.id, dict.fromkeys(last.resolved.hosts, answer), 1.0)
+    conductor.on_answers(fault.id, dict.fromkeys(last.resolved.hosts, answer), 1.0)
     return None
 
 
@@ -97,55 +97,55 @@ def led_by(leader: str | None, *absent: str) -> View:
 
 @pytest.mark.parametrize(("max_down", "refused"), [(1, True), (2, False), (None, False)])
 def test_a_server_that_does_not_serve_counts_as_down_whatever_the_cause(max_down: int | None, refused: bool) -> None:
-    conductor = Conductor(schedule(FIRST), Limits(max_down))
-    assert conductor.awaited(led_by("n2", "n1")) == ({"n1"} if max_down else set())
+    conductor = NemesisScheduler(schedule(FIRST), Limits(max_down))
+    assert conductor.servers_to_await(led_by("n2", "n1")) == ({"n1"} if max_down else set())
     assert bool(step(conductor, START, FIRST, led_by("n2", "n1"))) == refused
 
 
 def test_a_fault_that_waits_for_an_event_counts_the_servers_that_are_absent_when_the_event_comes() -> None:
     fault = Fault("f1", "kill", 4.0, 2.0, "reporter", when=When("elected"))
-    for absent, expected in ((["n1"], Note), ([], Dispatch)):
-        conductor = Conductor(schedule(fault), Limits(max_down=1))
-        conductor.due(Due(4.0, START, fault=fault), led_by("n2"))
-        assert isinstance(conductor.reported("f1", {"n2": YES}, led_by("n2", *absent))[-1], expected)
+    for absent, expected in ((["n1"], RecordOp), ([], Dispatch)):
+        conductor = NemesisScheduler(schedule(fault), Limits(max_down=1))
+        conductor.on_due(TimelineEntry(4.0, START, fault=fault), led_by("n2"))
+        assert isinstance(conductor.on_trigger("f1", {"n2": YES}, led_by("n2", *absent))[-1], expected)
 
 
 @pytest.mark.parametrize(("absent_before", "refused"), [((), False), (("n5",), True)])
 def test_in_an_election_that_a_fault_caused_only_those_count_that_did_not_serve_before(
     absent_before: tuple[str, ...], refused: bool
 ) -> None:
-    conductor = Conductor(schedule(FIRST, SECOND), Limits(max_down=2))
+    conductor = NemesisScheduler(schedule(FIRST, SECOND), Limits(max_down=2))
     assert step(conductor, START, FIRST, led_by("n1", *absent_before)) is None
     electing = msgspec.structs.replace(led_by(None), elected="n2")
-    assert conductor.awaited(electing) == set(), "a wait would prolong the first fault"
+    assert conductor.servers_to_await(electing) == set(), "a wait would prolong the first fault"
     assert bool(step(conductor, START, SECOND, electing)) == refused
 
 
 def test_without_a_leader_and_without_a_fault_nobody_serves() -> None:
-    assert step(Conductor(schedule(FIRST), Limits(max_down=2)), START, FIRST, led_by(None))
+    assert step(NemesisScheduler(schedule(FIRST), Limits(max_down=2)), START, FIRST, led_by(None))
 
 
 @pytest.mark.parametrize("last_try", [YES, NO])
 def test_no_fault_begins_while_another_cannot_be_undone_even_without_limits(last_try: HostAnswer) -> None:
-    conductor = Conductor(schedule(FIRST, SECOND))
+    conductor = NemesisScheduler(schedule(FIRST, SECOND))
     step(conductor, START, FIRST, led_by("n1"))
     step(conductor, STOP, FIRST, led_by("n2"), NO)
     why = "f1 kill could not be undone on n1: it does not start"
     for answer in (NO, last_try):
         assert step(conductor, START, SECOND, led_by("n2")) == why
-        assert conductor.awaited(led_by("n2")) == {"n1"}
-        conductor.again("f1")
-        conductor.answered("f1", {"n1": answer}, 1.0)
+        assert conductor.servers_to_await(led_by("n2")) == {"n1"}
+        conductor.on_timer("f1")
+        conductor.on_answers("f1", {"n1": answer}, 1.0)
     assert [failure.final for failure in conductor.undo_failures] == ([] if last_try.ok else [True])
     assert step(conductor, START, SECOND, led_by("n2")) == (None if last_try.ok else why)
 
 
 def test_a_host_that_refused_a_fault_has_nothing_to_undo() -> None:
     fault = Fault("f1", "kill", 4.0, 2.0, "all")
-    conductor = Conductor(schedule(fault))
-    conductor.due(Due(4.0, START, fault=fault), led_by("n1"))
+    conductor = NemesisScheduler(schedule(fault))
+    conductor.on_due(TimelineEntry(4.0, START, fault=fault), led_by("n1"))
     for _ in (START, STOP):
-        conductor.answered("f1", dict.fromkeys(FIVE, YES) | {"n2": NO}, 1.0)
+        conductor.on_answers("f1", dict.fromkeys(FIVE, YES) | {"n2": NO}, 1.0)
     assert conductor.undo_failures == []
 
 
@@ -171,7 +171,7 @@ def test_links_count_by_the_fewest_servers_that_have_a_part_in_them() -> None:
 
 
 def test_a_word_never_means_somebody_who_is_spared() -> None:
-    view = View(FIVE, leader="n2", elected="n2", spared=frozenset({"n2", "n3"}))
+    view = View(FIVE, leader="n2", elected="n2", protected=frozenset({"n2", "n3"}))
     for word in ("follower", "followers", "majority", "minority", "random", "all", "voter", "previous-leader"):
         hosts = pick(word, view, rng_of(1, word)).hosts
         assert hosts
@@ -190,4 +190,4 @@ def test_a_host_that_may_never_be_hit_gets_no_order_and_one_that_gets_none_is_no
     params = {name: param.choices[0] if param.choices else param.low for name, param in of_kind.params.items()}
     fault = Fault("f1", kind, 1.0, 1.0, targets="leader", shape=shape, params=params)
     resolved = resolve(fault, View(FIVE, leader="n2"), 7)
-    assert set(resolved.acting) == set(resolved.orders({host: (f"10.42.0.{host[1:]}",) for host in FIVE}))
+    assert set(resolved.acting) == set(resolved.requests({host: (f"10.42.0.{host[1:]}",) for host in FIVE}))

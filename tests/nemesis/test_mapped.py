@@ -11,7 +11,7 @@ import pytest
 from onethrone.nemesis.injector.disk_deeds import DiskDeed
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.mapped import MappedDisk, remove
+from onethrone.nemesis.injector.mapped_disk import MappedDisk, remove
 
 
 def test_a_disk_is_as_slow_as_all_faults_in_force_make_it_and_fails_while_one_lets_it_fail() -> None:

@@ -1,10 +1,10 @@
-"""When TCP will try again, from what the kernel says of its connections (nemesis/injector/retries.py)."""
+"""When TCP will try again, from what the kernel says of its connections (nemesis/injector/tcp_retries.py)."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.nemesis.injector.retries import LINES_MAX, later
+from onethrone.nemesis.injector.tcp_retries import LINES_MAX, later
 
 TCP = """\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode

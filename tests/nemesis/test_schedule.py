@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.faults import KINDS, Fault, Kind, check
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
-from onethrone.nemesis.storm import LONG_MAX_S, LONG_MIN_S, draw, for_good
+from onethrone.nemesis.storm import LONG_MAX_S, LONG_MIN_S, draw, permanent
 
 NETEM = ("nft", "tbf", "frames", "faketime", "netem", "dup")
 
@@ -25,7 +25,7 @@ NETEM = ("nft", "tbf", "frames", "faketime", "netem", "dup")
 @pytest.mark.parametrize("servers", [3, 5])
 def test_a_minute_holds_at_least_12_faults_of_at_least_7_kinds_whatever_the_seed(servers: int, act_s: float) -> None:
     for seed in range(300):
-        faults = draw(seed, servers, 60.0, act_s=act_s).faults
+        faults = draw(seed, servers, 60.0, recovery_s=act_s).faults
         assert len(faults) >= 12, seed
         assert len({fault.kind for fault in faults}) >= 7, seed
 
@@ -38,9 +38,9 @@ def test_a_minute_holds_at_least_12_faults_of_at_least_7_kinds_whatever_the_seed
     st.sampled_from([(), ("nft",), ("faketime",), ("nft", "faketime"), NETEM]),
 )
 def test_every_schedule_keeps_its_rules(
-    seed: int, servers: int, duration_s: float, detect_s: float, abilities: tuple[str, ...]
+    seed: int, servers: int, duration_s: float, detect_s: float, capabilities: tuple[str, ...]
 ) -> None:
-    drawn = draw(seed, servers, duration_s, abilities=abilities, detect_s=detect_s)
+    drawn = draw(seed, servers, duration_s, capabilities=capabilities, detect_s=detect_s)
     assert parse(drawn.to_json()) == drawn
     for fault in drawn.faults:
         check(fault)
@@ -52,8 +52,8 @@ def test_every_schedule_keeps_its_rules(
         )
     held = [fault for fault in drawn.faults if fault.for_s is None]
     assert 1 <= len(held) <= (servers - 1) // 2
-    assert all(fault.kind in {card.kind for card in for_good()} for fault in held)
-    assert not drawn.refusals({"n1": dict.fromkeys(abilities, "")})
+    assert all(fault.kind in {card.kind for card in permanent()} for fault in held)
+    assert not drawn.refusals({"n1": dict.fromkeys(capabilities, "")})
 
 
 @given(st.integers(0, 10_000), st.sampled_from([3, 5, 7]))
@@ -118,7 +118,7 @@ def test_a_kind_that_no_host_can_do_is_refused_by_name() -> None:
 
 
 def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None:
-    drawn = draw(1, 5, abilities=NETEM, kinds=("delay", "kill"))
+    drawn = draw(1, 5, capabilities=NETEM, kinds=("delay", "kill"))
     refused = drawn.refusals({"n1": {"netem": ""}, "n2": {"netem": "this kernel has no netem"}})
     assert len(refused) == 1
     assert refused[0].startswith("n2 cannot do delay (f")
@@ -129,12 +129,12 @@ def test_a_host_that_lacks_what_a_fault_needs_is_named_with_the_reason() -> None
 @pytest.mark.parametrize("detect_s", [0.1, 1.5, 20.0])
 def test_the_duration_that_is_advised_to_who_gave_too_little_is_enough(act_s: float | None, detect_s: float) -> None:
     with pytest.raises(ScheduleError) as caught:
-        draw(1, 5, 1.0, act_s=act_s, detect_s=detect_s)
+        draw(1, 5, 1.0, recovery_s=act_s, detect_s=detect_s)
     least_s = float(re.findall(r"take (\S+) s or more", str(caught.value))[0])
-    assert draw(1, 5, least_s, act_s=act_s, detect_s=detect_s).faults
+    assert draw(1, 5, least_s, recovery_s=act_s, detect_s=detect_s).faults
     if least_s > 20:
         with pytest.raises(ScheduleError):
-            draw(1, 5, least_s - 0.1, act_s=act_s, detect_s=detect_s)
+            draw(1, 5, least_s - 0.1, recovery_s=act_s, detect_s=detect_s)
 
 
 def test_too_short_or_too_small_is_refused_with_what_would_do() -> None:
@@ -256,7 +256,7 @@ def test_at_one_time_what_ends_comes_before_what_begins() -> None:
 @pytest.mark.parametrize("spared", [0, 1, 2])
 def test_no_more_servers_break_for_good_than_may_be_spared(spared: int) -> None:
     for seed in range(50):
-        held = [fault for fault in draw(seed, 7, spared=spared).faults if fault.for_s is None]
+        held = [fault for fault in draw(seed, 7, tolerated_failures=spared).faults if fault.for_s is None]
         assert len(held) <= spared
         assert bool(held) == bool(spared)
 
@@ -278,7 +278,7 @@ def test_where_a_run_has_the_time_every_second_storm_ends_with_a_long_cut_and_no
 
 def test_where_the_time_for_a_restart_is_known_each_storm_has_one_that_a_server_misses_and_then_votes() -> None:
     for seed in range(40):
-        drawn = draw(seed, 3, 60.0, detect_s=1.4, act_s=12.0, restart_s=4.4)
+        drawn = draw(seed, 3, 60.0, detect_s=1.4, recovery_s=12.0, restart_s=4.4)
         [restart] = [fault for fault in drawn.faults if fault.params.get("start") == "stale-voter"]
         assert all(drawn.end_s(fault) <= restart.at_s for fault in drawn.faults if fault.for_s and fault is not restart)
         parts = {part.targets: part for part in KINDS[restart.kind].parts(restart, 3)}

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.nemesis.targets import WORDS, Targets, View, pick, rng_of
+from onethrone.nemesis.targets import TARGETS, Targets, View, pick, rng_of
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 VIEW = View(servers=FIVE, leader="n3", elected="n4", previous_leaders=("n2", "n1"))
@@ -72,7 +72,7 @@ def test_one_that_runs_is_preferred_to_one_that_is_down() -> None:
 
 
 @given(
-    st.sampled_from(sorted(WORDS)),
+    st.sampled_from(sorted(TARGETS)),
     st.integers(0, 1000),
     st.sets(st.sampled_from(FIVE)),
     st.sets(st.sampled_from(FIVE)),

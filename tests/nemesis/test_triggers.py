@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.conductor import Arm, Conductor, Dispatch, HostAnswer, Note, StopAfter, ToDo
 from onethrone.nemesis.faults import Fault, FaultError, When, check
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.triggers import Triggers
 from onethrone.nemesis.schedule import Schedule, ScheduleError, parse
+from onethrone.nemesis.scheduler import Arm, Commands, Dispatch, HostAnswer, NemesisScheduler, RecordOp, StopAfter
 from onethrone.nemesis.storm import draw
 from onethrone.nemesis.targets import View
 
@@ -30,22 +30,22 @@ MISSED = HostAnswer(False, {}, "the event did not come within 2 s")
 NOBODY_KNOWS = HostAnswer(False, {}, "no answer", unknown=True, began=50_000_000)
 
 
-def armed(fault: Fault) -> tuple[Conductor, Arm]:
-    conductor = Conductor(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (fault,)))
+def armed(fault: Fault) -> tuple[NemesisScheduler, Arm]:
+    conductor = NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (fault,)))
     start = next(due for due in conductor.timeline() if due.step == "start")
-    invoke, arm = conductor.due(start, VIEW)
-    assert isinstance(invoke, Note)
+    invoke, arm = conductor.on_due(start, VIEW)
+    assert isinstance(invoke, RecordOp)
     assert isinstance(arm, Arm)
     assert (invoke.type, invoke.value["step"], invoke.value["effects"]) == ("invoke", "arm", [])
     return conductor, arm
 
 
-def reported(conductor: Conductor, **answers: HostAnswer) -> ToDo:
-    return conductor.reported("f1", answers, VIEW)
+def reported(conductor: NemesisScheduler, **answers: HostAnswer) -> Commands:
+    return conductor.on_trigger("f1", answers, VIEW)
 
 
-def notes(todo: ToDo) -> list[str]:
-    return [f"{what.type} {what.value['step']}" for what in todo if isinstance(what, Note)]
+def notes(todo: Commands) -> list[str]:
+    return [f"{what.type} {what.value['step']}" for what in todo if isinstance(what, RecordOp)]
 
 
 # ---- the conductor ---------------------------------------------------------------------------------------------------
@@ -63,31 +63,31 @@ def test_a_fault_that_began_by_itself_is_possible_from_when_its_host_began_and_l
     todo = reported(conductor, n1=MISSED, n2=MISSED, n3=BEGAN)
     assert notes(todo) == ["ok arm", "invoke start", "ok start"]
     _, invoke, ok, last = todo
-    assert isinstance(invoke, Note)
+    assert isinstance(invoke, RecordOp)
     assert invoke.at == BEGAN.began
     assert invoke.value["effects"] == [{"down": ["n3"]}]
-    assert isinstance(ok, Note)
+    assert isinstance(ok, RecordOp)
     assert (ok.value["late_ms"], ok.value["trigger"]) == (5.0, {"server": "n3", "event": "elected"})
     assert isinstance(last, StopAfter)
     assert last.for_s == 1.5
-    assert notes(conductor.again("f1")) == ["invoke stop"]
-    assert conductor.again("f1") == [], "it is being stopped"
+    assert notes(conductor.on_timer("f1")) == ["invoke stop"]
+    assert conductor.on_timer("f1") == [], "it is being stopped"
 
 
 def test_a_fault_whose_event_did_not_come_is_a_failure_with_the_reason_and_nothing_to_undo() -> None:
     conductor, _ = armed(KILL)
     [fail] = reported(conductor, n1=MISSED, n2=MISSED, n3=MISSED)
-    assert isinstance(fail, Note)
+    assert isinstance(fail, RecordOp)
     assert (fail.type, fail.value["step"]) == ("fail", "arm")
     assert "the event did not come within 2 s" in str(fail.error)
-    assert conductor.take_back() == []
+    assert conductor.undo_all() == []
 
 
 def test_a_host_that_does_not_answer_may_have_begun_since_it_was_armed() -> None:
     conductor, _ = armed(KILL)
     todo = reported(conductor, n1=MISSED, n2=NOBODY_KNOWS, n3=MISSED)
     assert notes(todo) == ["info arm", "invoke start", "info start", "invoke stop"]
-    assert isinstance(todo[1], Note)
+    assert isinstance(todo[1], RecordOp)
     assert todo[1].at == NOBODY_KNOWS.began
     assert todo[1].value["effects"] == [{"down": ["n2"]}]
 
@@ -99,20 +99,20 @@ def test_links_on_other_hosts_follow_once_the_reporter_has_cut_its_own() -> None
     send = todo[-1]
     assert isinstance(send, Dispatch)
     assert (send.resolved.grudge, list(send.done)) == ({"n1": ["n3"], "n2": ["n3"], "n3": ["n1", "n2"]}, ["n3"])
-    ok, _ = conductor.answered("f1", {"n1": BEGAN._replace(done=80_000_000), "n2": BEGAN}, 2.0)
-    assert isinstance(ok, Note)
+    ok, _ = conductor.on_answers("f1", {"n1": BEGAN._replace(done=80_000_000), "n2": BEGAN}, 2.0)
+    assert isinstance(ok, RecordOp)
     assert (ok.type, ok.value["late_ms"], sorted(ok.value["evidence"])) == ("ok", 11.0, ["n1", "n2", "n3"])
 
 
 def test_two_servers_that_report_it_at_once_are_both_killed_but_not_both_cut_off() -> None:
     conductor, _ = armed(KILL)
     ok = reported(conductor, n1=BEGAN, n2=BEGAN, n3=MISSED)[2]
-    assert isinstance(ok, Note)
+    assert isinstance(ok, RecordOp)
     assert (ok.type, ok.value["effects"]) == ("ok", [{"down": ["n1", "n2"]}])
     conductor, _ = armed(CUT)
     todo = reported(conductor, n1=BEGAN, n2=BEGAN, n3=MISSED)
     assert notes(todo) == ["ok arm", "invoke start", "info start", "invoke stop"]
-    assert isinstance(todo[1], Note)
+    assert isinstance(todo[1], RecordOp)
     assert todo[1].value["grudge"] == {"n1": ["n2", "n3"], "n2": ["n1", "n3"], "n3": ["n1", "n2"]}
 
 
@@ -128,7 +128,7 @@ def test_a_fault_of_another_server_starts_when_the_controller_hears_of_the_event
 
 def test_a_fault_that_begins_when_its_time_is_over_is_undone_at_once() -> None:
     conductor, _ = armed(KILL)
-    assert conductor.take_back() == []
+    assert conductor.undo_all() == []
     assert notes(reported(conductor, n1=BEGAN, n2=MISSED, n3=MISSED))[-2:] == ["ok start", "invoke stop"]
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.nemesis.injector import abilities, guardian, wall_clock
+from onethrone.nemesis.injector import capabilities, wall_clock, watchdog
 from onethrone.nemesis.injector.errors import Refused, Unsure
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.operations import Operations
@@ -74,7 +74,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(wall_clock, "set_clock", made.set)
     monkeypatch.setattr(wall_clock, "read_clock", made.read)
     monkeypatch.setattr(wall_clock, "since_boot", made.since_boot)
-    monkeypatch.setattr(abilities, "own_clock", lambda: "")
+    monkeypatch.setattr(capabilities, "own_clock", lambda: "")
     return made
 
 
@@ -120,7 +120,7 @@ def test_whoever_heals_after_the_injector_puts_the_clock_right_once_or_twice(mac
     machine.passes(30)
     state = {"host_clock": machine.told[-1]["host_clock"]}
     for _ in range(2):
-        guardian.heal(state, 0.0)
+        watchdog.heal(state, 0.0)
         assert off_ms(machine) == pytest.approx(0, abs=1)
 
 
@@ -134,7 +134,7 @@ def test_the_guardian_knows_the_right_time_before_the_clock_is_set(machine: Mach
 
 def test_after_a_boot_the_clock_is_left_alone(machine: Machine) -> None:
     """CLOCK_BOOTTIME has begun anew, and the kernel has the time from its hardware."""
-    guardian.heal({"host_clock": {"boot": "an earlier life", "lead": 0}}, 0.0)
+    watchdog.heal({"host_clock": {"boot": "an earlier life", "lead": 0}}, 0.0)
     assert off_ms(machine) == 0
 
 
@@ -149,7 +149,7 @@ def test_an_undo_that_failed_is_done_when_it_is_asked_for_again(machine: Machine
 
 
 def test_a_clock_that_is_not_the_hosts_own_is_never_set(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(abilities, "own_clock", lambda: "chronyd would set its clock meanwhile")
+    monkeypatch.setattr(capabilities, "own_clock", lambda: "chronyd would set its clock meanwhile")
     with pytest.raises(Refused, match="chronyd"):
         machine.ask("host-clock", fault="f1", change="jump", offset_ms=HOUR_MS)
     assert off_ms(machine) == 0
@@ -158,11 +158,11 @@ def test_a_clock_that_is_not_the_hosts_own_is_never_set(machine: Machine, monkey
 def test_a_service_that_sets_the_clock_is_a_reason_to_leave_it_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(abilities, "FIRST_NAMESPACES", {})
+    monkeypatch.setattr(capabilities, "FIRST_NAMESPACES", {})
     service = shutil.copy("/bin/sleep", tmp_path / "systemd-timesyncd")
     with subprocess.Popen([service, "60"]) as running:
         try:
-            assert abilities.own_clock().startswith("systemd-timesyncd would set its clock")
+            assert capabilities.own_clock().startswith("systemd-timesyncd would set its clock")
         finally:
             running.kill()
 

@@ -19,7 +19,7 @@ import pytest
 from onethrone.harness.common.archive import build
 from onethrone.harness.workloads.base import Failed, Unknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
-from onethrone.nemesis.injector import abilities, linux
+from onethrone.nemesis.injector import capabilities, linux
 from tests.addresses import network
 
 DEADLINE_S = 90.0
@@ -71,7 +71,7 @@ def events(path: Path) -> list[dict[str, Any]]:
 @pytest.mark.parametrize("rate", ["+1d", "+0 x0.5", "2001-02-03 04:05:06"], ids=["jumped", "slow", "frozen"])
 def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_bent(one: One, rate: str) -> None:
     """libfaketime bends what the server believes, and not what its events file says."""
-    library = abilities.faketime_library()
+    library = capabilities.faketime_library()
     assert library is not None
     environment = {**os.environ, "LD_PRELOAD": library, "FAKETIME": rate}
     path = one.folder / "events"

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.nemesis.injector import abilities
+from onethrone.nemesis.injector import capabilities
 from onethrone.node.agent.journal import Entry, Journal, JournalError, JournalStep, Start, digest, read, replay
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk
 from onethrone.node.config import OBSERVER, Config, Member
@@ -135,7 +135,7 @@ def test_whether_the_host_has_booted_since_is_seen_under_libfaketime_too(preload
     path = tmp_path / "journal"
     Life(path).serve()
     os.utime(path, (1, 1))
-    library = abilities.faketime_library() if preloaded else ""
+    library = capabilities.faketime_library() if preloaded else ""
     program = f"from onethrone.node.agent.journal import Journal; print(Journal({str(path)!r})._empty)"
     environment = os.environ | {"LD_PRELOAD": library or "", "FAKETIME": "+0s"}
     said = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True)

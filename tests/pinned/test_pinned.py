@@ -76,10 +76,10 @@ REPORTED_RUNS = {"5 servers, seed 1": "", "5 servers, seed 1, half-quorum": "hal
 
 SEEDS_OF_SCHEDULES = range(1, 6)
 SEEDS_OF_KNOBS = range(1, 51)
-ABILITIES: dict[str, tuple[str, ...]] = {
-    "no ability": (),
+CAPABILITIES: dict[str, tuple[str, ...]] = {
+    "no capability": (),
     "all but netem": ("nft", "tbf", "frames", "faketime"),
-    "all abilities": ("nft", "tbf", "frames", "faketime", "netem", "dup"),
+    "all capabilities": ("nft", "tbf", "frames", "faketime", "netem", "dup"),
 }
 DURATIONS_S = (60.0, 240.0)
 KINDS: dict[str, tuple[str, ...]] = {"every kind": (), "kill and pause": ("kill", "pause")}
@@ -186,10 +186,10 @@ def schedules() -> Digests:
     digests: Digests = {}
     for duration_s in DURATIONS_S:
         for servers in (3, 5, 9):
-            for able, abilities in ABILITIES.items():
+            for able, capabilities in CAPABILITIES.items():
                 for of_kinds, kinds in KINDS.items():
                     for seed in SEEDS_OF_SCHEDULES:
-                        drawn = draw_schedule(seed, servers, duration_s, abilities=abilities, kinds=kinds)
+                        drawn = draw_schedule(seed, servers, duration_s, capabilities=capabilities, kinds=kinds)
                         name = f"{duration_s:g} s, {servers} servers, {able}, {of_kinds}, seed {seed}"
                         digests[name] = digest_of_value(drawn.faults)
         drawn = draw_schedule(1, 5, duration_s)

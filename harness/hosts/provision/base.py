@@ -38,7 +38,7 @@ class HostSpec:
 
     scheme: str
     names: tuple[str, ...]
-    made: bool = True
+    provisioned: bool = True
     """Whether the provisioner makes these hosts; else they exist, and outlive every run on them."""
     ssh_config: Path | None = None
     """The OpenSSH config of hosts that exist; None is the user's own."""
@@ -48,7 +48,7 @@ class HostSpec:
     @property
     def text(self) -> str:
         """What parses to this spec again, but for `ssh_config`."""
-        if not self.made:
+        if not self.provisioned:
             return ",".join(self.names)
         return f"{self.scheme}:{len(self.names)}{self.image and '@'}{self.image}"
 
@@ -58,12 +58,12 @@ class HostSpec:
 
 
 @dataclass(frozen=True)
-class Outside:
-    """Who has power over whole hosts: a command, as `harness.hosts.outside.command` calls it."""
+class PowerCommand:
+    """Who has power over whole hosts: a command, as `harness.hosts.power_command.client` calls it."""
 
     command: tuple[str, ...]
-    able: tuple[str, ...] = ("freeze", "power")
-    """What it can do: the abilities that such faults need."""
+    capabilities: tuple[str, ...] = ("freeze", "power")
+    """What it can do: the capabilities that such faults need."""
 
 
 @dataclass(frozen=True)
@@ -77,12 +77,12 @@ class Hosts:
     """By name, the address that the other hosts reach; a host that is not in it is asked for its own."""
     directory: Path | None = None
     """Where the provisioner keeps what it made, and what `down` takes; None if it made nothing."""
-    outside: Outside | None = None
+    power_command: PowerCommand | None = None
     """Who has power over them; None if nobody has."""
 
 
 @dataclass(frozen=True)
-class Missing:
+class MissingTool:
     """A program that this machine lacks, and the Debian package that has it."""
 
     tool: str
@@ -91,12 +91,12 @@ class Missing:
 
 
 @dataclass(frozen=True)
-class Standing:
+class RunningHosts:
     """Hosts of one `up` that are still there."""
 
     directory: Path
     hosts: Hosts
-    ends_with: int = 0
+    owner_pid: int = 0
     """The process that these hosts end with; 0 if they stand until they are ended."""
     users: tuple[str, ...] = ()
     """The live processes that need these hosts, such as "process 4711 (onethrone run --hosts lab:5)"."""
@@ -111,10 +111,10 @@ class Provisioner(Protocol):
     def parse(self, text: str) -> HostSpec:
         """The hosts that a text such as "lab:5" asks for.  UsageError says what is wrong with it."""
 
-    def missing(self) -> Sequence[Missing]:
+    def missing_tools(self) -> Sequence[MissingTool]:
         """What this machine lacks to make hosts of this kind."""
 
-    def up(self, spec: HostSpec, directory: Path | None = None, *, standing: bool = False) -> Hosts:
+    def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
         """Make the hosts, and keep their files in `directory`, by default a new one.
 
         They end with this process, unless they are to be `standing`.  UsageError: the directory or this machine will
@@ -127,15 +127,15 @@ class Provisioner(Protocol):
         HarnessError if something cannot be removed.
         """
 
-    def list(self) -> Sequence[Standing]:
+    def list(self) -> Sequence[RunningHosts]:
         """The hosts that are up on this machine, as far as this user may see them."""
 
 
 @runtime_checkable
-class Builds(Protocol):
+class SupportsBuild(Protocol):
     """A provisioner that first has to build something, which takes minutes."""
 
-    def builds(self, spec: HostSpec) -> str:
+    def pending_build(self, spec: HostSpec) -> str:
         """What `up` is going to build for these hosts, in words; empty if that was done before."""
 
 
@@ -151,7 +151,7 @@ def parse_count(text: str) -> int:
     )
 
 
-def refuse_missing(scheme: str, missing: Sequence[Missing]) -> None:
+def refuse_missing(scheme: str, missing: Sequence[MissingTool]) -> None:
     """UsageError that names every program that this machine lacks, and how to install them; nothing if it has all."""
     if missing:
         packages = " ".join(sorted({one.package for one in missing}))

@@ -11,25 +11,29 @@ import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 
-from onethrone.harness.hosts.provision import container
-from onethrone.harness.hosts.provision.base import HostSpec, Missing
+from onethrone.harness.hosts.provision import container_host
+from onethrone.harness.hosts.provision.base import HostSpec, MissingTool
 from onethrone.harness.hosts.provision.images import TOOL, Recipe
 from onethrone.harness.hosts.provision.lab import TOOLS, LabProvisioner
-from onethrone.harness.hosts.provision.rootless import PATH
+from onethrone.harness.hosts.provision.linux import PATH
 
 
 class ContainersProvisioner(LabProvisioner):
     """See `base.Provisioner`, and `base.Builds`."""
 
     scheme = "containers"
-    tools: tuple[Missing, ...] = (*TOOLS, TOOL, Missing("nc", "the way to a container's login", "netcat-openbsd"))
-    engine: tuple[Missing, ...] = tuple(Missing(tool, "the containers", tool) for tool in ("podman", "crun"))
+    tools: tuple[MissingTool, ...] = (
+        *TOOLS,
+        TOOL,
+        MissingTool("nc", "the way to a container's login", "netcat-openbsd"),
+    )
+    engine: tuple[MissingTool, ...] = tuple(MissingTool(tool, "the containers", tool) for tool in ("podman", "crun"))
     """What to install on a machine that has no engine at all."""
 
-    def missing(self) -> Sequence[Missing]:
+    def missing_tools(self) -> Sequence[MissingTool]:
         """The programs that this machine lacks.  Any one engine will do."""
-        wanted = () if container.installed(PATH) else self.engine
-        return [*super().missing(), *(one for one in wanted if shutil.which(one.tool, path=PATH) is None)]
+        wanted = () if container_host.installed(PATH) else self.engine
+        return [*super().missing_tools(), *(one for one in wanted if shutil.which(one.tool, path=PATH) is None)]
 
     def parse(self, text: str) -> HostSpec:
         """ "containers:5@trixie+zookeeper" is five hosts of Debian 13, which also have the package `zookeeper`."""
@@ -40,7 +44,7 @@ class ContainersProvisioner(LabProvisioner):
         """What the hosts are made of, from the words behind the @.  Raises UsageError."""
         return Recipe.parse(text)
 
-    def builds(self, spec: HostSpec) -> str:
+    def pending_build(self, spec: HostSpec) -> str:
         """See `base.Builds`."""
         recipe = self.recipe(spec.image)
         return "" if recipe.is_built else f"building the image {recipe.name}, once; that takes some minutes"

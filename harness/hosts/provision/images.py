@@ -29,8 +29,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.hosts.provision.base import Missing, refuse_missing
-from onethrone.harness.hosts.provision.rootless import PATH, as_root
+from onethrone.harness.hosts.provision.base import MissingTool, refuse_missing
+from onethrone.harness.hosts.provision.linux import PATH, as_root
 
 RELEASES = ("bookworm", "trixie")
 """Of Debian: 12 and 13.  The first is the default."""
@@ -39,7 +39,7 @@ PACKAGES = ("openssh-server", "python3", "nftables", "iproute2", "faketime", "pr
 ENDS_S = 30.0
 """Maximum seconds for a build that was interrupted to clean up."""
 BUILD_DEADLINE_S = 1200
-TOOL = Missing("mmdebstrap", "the containers' files", "mmdebstrap")
+TOOL = MissingTool("mmdebstrap", "the containers' files", "mmdebstrap")
 
 _MMDEBSTRAP = (
     *("mmdebstrap", "--variant=minbase", "--dpkgopt=force-unsafe-io"),

@@ -30,9 +30,17 @@ from typing import IO, Any
 
 import onethrone
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.hosts.provision import container, lab_files, power, warden
-from onethrone.harness.hosts.provision.base import HOSTS_MAX, Hosts, HostSpec, Missing, Outside, Standing, parse_count
-from onethrone.harness.hosts.provision.rootless import PATH, as_root
+from onethrone.harness.hosts.provision import container_host, lab_files, power, supervisor
+from onethrone.harness.hosts.provision.base import (
+    HOSTS_MAX,
+    Hosts,
+    HostSpec,
+    MissingTool,
+    PowerCommand,
+    RunningHosts,
+    parse_count,
+)
+from onethrone.harness.hosts.provision.linux import PATH, as_root
 
 NETWORK = "10.42.0"
 UP_DEADLINE_S = 40.0
@@ -40,16 +48,16 @@ DOWN_DEADLINE_S = 30.0
 PLACE, PREFIX = Path("/var/tmp"), "onethrone-lab-"
 """Where labs are by default.  Not in /tmp, which may be in memory: a lab's files belong on a real disk."""
 
-_WARDEN = (sys.executable, "-P", "-s", "-S", "-m", warden.__name__)
+_WARDEN = (sys.executable, "-P", "-s", "-S", "-m", supervisor.__name__)
 """The warden's program.  It finds the code that is running here, and takes nothing from the current folder."""
 _ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(onethrone.__file__).parents[1])}
 TOOLS = (
-    Missing("ip", "the hosts' network", "iproute2"),
-    Missing("nsenter", "the way into a host", "util-linux"),
-    Missing("unshare", "a user's own namespaces", "util-linux"),
-    Missing("ssh-keygen", "the hosts' keys", "openssh-client"),
+    MissingTool("ip", "the hosts' network", "iproute2"),
+    MissingTool("nsenter", "the way into a host", "util-linux"),
+    MissingTool("unshare", "a user's own namespaces", "util-linux"),
+    MissingTool("ssh-keygen", "the hosts' keys", "openssh-client"),
 )
-_TOOLS_WITHOUT_ROOT = (Missing("newuidmap", "namespaces without root", "uidmap"),)
+_TOOLS_WITHOUT_ROOT = (MissingTool("newuidmap", "namespaces without root", "uidmap"),)
 
 
 @dataclass
@@ -98,9 +106,9 @@ class Lab:
             raise UsageError(f"a lab of {hosts} hosts", remedy=f"Ask for 1 to {HOSTS_MAX}.")
         path = _choose(directory)
         for other in PLACE.glob(f"{PREFIX}*"):
-            if warden.is_abandoned(str(other)):
+            if supervisor.is_abandoned(str(other)):
                 _sweep(other)
-        creator, ready_s = os.getpid() if ephemeral else 0, warden.MAKERS[scheme].READY_DEADLINE_S
+        creator, ready_s = os.getpid() if ephemeral else 0, supervisor.MAKERS[scheme].READY_DEADLINE_S
         words = ["serve", str(path), str(hosts), NETWORK, str(creator), scheme, image]
         with tempfile.TemporaryFile() as complaints:
             process = subprocess.Popen(
@@ -239,7 +247,7 @@ class LabProvisioner:
     """See `base.Provisioner`."""
 
     scheme = "lab"
-    tools: tuple[Missing, ...] = (*TOOLS, Missing("sshd", "each host's login", "openssh-server"))
+    tools: tuple[MissingTool, ...] = (*TOOLS, MissingTool("sshd", "each host's login", "openssh-server"))
 
     def __init__(self) -> None:
         self._made: dict[Path, Lab] = {}
@@ -249,14 +257,14 @@ class LabProvisioner:
         """ "lab:5" is five hosts, n1 to n5."""
         return HostSpec(self.scheme, tuple(f"n{number}" for number in range(1, parse_count(text) + 1)))
 
-    def missing(self) -> Sequence[Missing]:
+    def missing_tools(self) -> Sequence[MissingTool]:
         """The programs that a lab needs, and this machine does not have."""
         tools = self.tools if os.geteuid() == 0 else (*self.tools, *_TOOLS_WITHOUT_ROOT)
         return [tool for tool in tools if shutil.which(tool.tool, path=PATH) is None]
 
-    def up(self, spec: HostSpec, directory: Path | None = None, *, standing: bool = False) -> Hosts:
+    def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
         """Make a lab; see `Lab.up` for the errors."""
-        lab = Lab.up(len(spec.names), directory, ephemeral=not standing, scheme=self.scheme, image=self.image(spec))
+        lab = Lab.up(len(spec.names), directory, ephemeral=not persistent, scheme=self.scheme, image=self.image(spec))
         self._made[lab.directory] = lab
         return _hosts(lab)
 
@@ -279,10 +287,12 @@ class LabProvisioner:
             lab.down()
         return marked or bool(without_files)
 
-    def list(self) -> Sequence[Standing]:
+    def list(self) -> Sequence[RunningHosts]:
         """The labs that are up, each with the processes that made it for themselves or are logged in to its hosts."""
         return [
-            Standing(lab.directory, _hosts(lab), lab.creator, tuple(f"process {pid} ({_words(pid)})" for pid in users))
+            RunningHosts(
+                lab.directory, _hosts(lab), lab.creator, tuple(f"process {pid} ({_words(pid)})" for pid in users)
+            )
             for lab in running()
             if lab.scheme == self.scheme
             for users in [sorted({*filter(None, [lab.creator]), *_logged_in(lab)})]
@@ -297,8 +307,8 @@ def _hosts(lab: Lab) -> Hosts:
     inside = next(iter(lab.pids.values()), lab.warden_pid)
     entry = () if os.geteuid() == 0 else ("nsenter", "-U", "-t", str(inside))
     command = (*entry, sys.executable, "-P", "-s", "-S", "-m", power.__name__, str(lab.directory))
-    able = ("freeze", "power") if lab.scheme == "vms" else ("freeze",)
-    return Hosts(tuple(lab.hosts), lab.ssh_config, lab.hosts, lab.directory, Outside(command, able))
+    capabilities = ("freeze", "power") if lab.scheme == "vms" else ("freeze",)
+    return Hosts(tuple(lab.hosts), lab.ssh_config, lab.hosts, lab.directory, PowerCommand(command, capabilities))
 
 
 def _logged_in(lab: Lab) -> Iterator[int]:
@@ -347,7 +357,7 @@ def _warden_arguments(pid: int) -> list[str]:
         words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
         return []
-    marks = [at for at, word in enumerate(words) if word == b"serve" and words[at - 1] == warden.__name__.encode()]
+    marks = [at for at, word in enumerate(words) if word == b"serve" and words[at - 1] == supervisor.__name__.encode()]
     return list(map(os.fsdecode, words[marks[0] + 1 :])) if marks and not words[0].endswith(b"unshare") else []
 
 
@@ -402,7 +412,7 @@ def _hear(stdout: IO[bytes], word: str, complaints: IO[bytes], path: Path, deadl
 
 def _why_not(complaint: str) -> Exception:
     """What keeps this machine from making a lab, in words, with the remedy."""
-    if complaint.startswith(container.NO_ENGINE):
+    if complaint.startswith(container_host.NO_ENGINE):
         return UsageError(complaint, remedy="Install podman and crun, or use --hosts lab:5, which needs neither.")
     if os.geteuid() == 0:
         if "ermission" in complaint or "not permitted" in complaint:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from onethrone.harness import HarnessError
 from onethrone.harness.hosts.provision import lab_host
-from onethrone.harness.hosts.provision.rootless import PATH
+from onethrone.harness.hosts.provision.linux import PATH
 
 KEYS_DEADLINE_S = 40.0
 

@@ -1,4 +1,4 @@
-"""The power over hosts that are made here, as a command (`harness.hosts.outside.command` has its words).
+"""The power over hosts that are made here, as a command (`harness.hosts.power_command.client` has its words).
 
     python -m onethrone.harness.hosts.provision.power DIRECTORY freeze n1
 

@@ -21,7 +21,7 @@ from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
 
 from onethrone.harness import UsageError, unexpected
-from onethrone.harness.hosts.provision.base import Builds, Hosts, HostSpec, Provisioner, refuse_missing
+from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Provisioner, SupportsBuild, refuse_missing
 
 GROUP = "onethrone.hosts"
 
@@ -63,7 +63,7 @@ def parse(text: str, ssh_config: Path | None = None) -> HostSpec:
     if "," in scheme or not (colon or scheme in schemes()):
         return existing(text.split(","), ssh_config)
     spec = provisioner(scheme).parse(text.strip())
-    if spec.made and ssh_config is not None:
+    if spec.provisioned and ssh_config is not None:
         raise UsageError(
             f"{text}: hosts that are made here have an OpenSSH config of their own",
             remedy="Leave out the OpenSSH config, or name hosts that exist.",
@@ -77,29 +77,29 @@ def existing(names: Sequence[str], ssh_config: Path | None = None) -> HostSpec:
 
 
 def up(
-    spec: HostSpec, directory: Path | None = None, *, standing: bool = False, say: Callable[[str], object] = str
+    spec: HostSpec, directory: Path | None = None, *, persistent: bool = False, log: Callable[[str], object] = str
 ) -> Hosts:
     """Make the hosts, after this machine was found to have what that takes.  See `Provisioner.up` for the errors.
 
     `say` is told what takes long.
     """
     maker = provisioner(spec.scheme)
-    refuse_missing(maker.scheme, maker.missing())
-    if isinstance(maker, Builds) and (what := maker.builds(spec)):
-        say(what)
-    return maker.up(spec, directory, standing=standing)
+    refuse_missing(maker.scheme, maker.missing_tools())
+    if isinstance(maker, SupportsBuild) and (what := maker.pending_build(spec)):
+        log(what)
+    return maker.up(spec, directory, persistent=persistent)
 
 
 @contextlib.contextmanager
-def hosts_for(spec: HostSpec, say: Callable[[str], object] = str, *, keep: bool = False) -> Iterator[Hosts]:
+def hosts_for(spec: HostSpec, log: Callable[[str], object] = str, *, keep: bool = False) -> Iterator[Hosts]:
     """The hosts for as long as the block lasts, or, to `keep` them, until somebody ends them; for `say` see `up`."""
-    hosts = up(spec, standing=keep and spec.made, say=say)
+    hosts = up(spec, persistent=keep and spec.provisioned, log=log)
     try:
         yield hosts
     finally:
         if keep and hosts.directory is not None:
-            say(f"the hosts stay up: ssh -F {hosts.ssh_config} {hosts.names[0]}")
-            say(f"`onethrone hosts down --dir {hosts.directory}` removes them")
+            log(f"the hosts stay up: ssh -F {hosts.ssh_config} {hosts.names[0]}")
+            log(f"`onethrone hosts down --dir {hosts.directory}` removes them")
         elif hosts.directory is not None:
             provisioner(spec.scheme).down(hosts.directory)
 

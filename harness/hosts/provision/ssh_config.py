@@ -1,6 +1,6 @@
 """Hosts that exist: somebody else makes and ends them, and an OpenSSH config says how to reach them.
 
-    parse("ssh:n1,n2,n3")   ->  HostSpec("ssh", ("n1", "n2", "n3"), made=False)
+    parse("ssh:n1,n2,n3")   ->  HostSpec("ssh", ("n1", "n2", "n3"), provisioned=False)
 
 The scheme may be left out ("n1,n2,n3").  Addresses, ports, keys and jump hosts belong in the OpenSSH config.
 """
@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from onethrone.harness import UsageError
-from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Missing, Standing
+from onethrone.harness.hosts.provision.base import Hosts, HostSpec, MissingTool, RunningHosts
 
 
 class SshConfigProvisioner:
@@ -31,15 +31,15 @@ class SshConfigProvisioner:
         twice = [name for name in dict.fromkeys(names) if names.count(name) > 1]
         if twice:
             raise UsageError(f"{', '.join(twice)}: a host is named twice", remedy="Name each host once.")
-        return HostSpec(self.scheme, names, made=False)
+        return HostSpec(self.scheme, names, provisioned=False)
 
-    def missing(self) -> Sequence[Missing]:
+    def missing_tools(self) -> Sequence[MissingTool]:
         """Nothing: the harness speaks SSH itself."""
         return ()
 
-    def up(self, spec: HostSpec, directory: Path | None = None, *, standing: bool = False) -> Hosts:
+    def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
         """The hosts as they are.  UsageError when something would have to be made."""
-        if directory is not None or standing:
+        if directory is not None or persistent:
             raise UsageError(f"{spec.text}: these hosts exist; there is nothing to make")
         return Hosts(spec.names, spec.ssh_config)
 
@@ -47,7 +47,7 @@ class SshConfigProvisioner:
         """Nothing here was made."""
         return False
 
-    def list(self) -> Sequence[Standing]:
+    def list(self) -> Sequence[RunningHosts]:
         """Nothing here was made."""
         return ()
 

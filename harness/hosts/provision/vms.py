@@ -6,7 +6,7 @@ this machine's kernel lacks the module.  Without KVM they are slow.
 
 from __future__ import annotations
 
-from onethrone.harness.hosts.provision.base import Missing
+from onethrone.harness.hosts.provision.base import MissingTool
 from onethrone.harness.hosts.provision.containers import ContainersProvisioner
 from onethrone.harness.hosts.provision.images import TOOL, Recipe
 from onethrone.harness.hosts.provision.lab import TOOLS
@@ -20,9 +20,9 @@ class VmsProvisioner(ContainersProvisioner):
     tools = (
         *TOOLS,
         TOOL,
-        Missing("qemu-system-x86_64", "the virtual machines", "qemu-system-x86"),
-        Missing("qemu-img", "their disks", "qemu-utils"),
-        Missing("nc", "the way to their logins", "netcat-openbsd"),
+        MissingTool("qemu-system-x86_64", "the virtual machines", "qemu-system-x86"),
+        MissingTool("qemu-img", "their disks", "qemu-utils"),
+        MissingTool("nc", "the way to their logins", "netcat-openbsd"),
     )
 
     def recipe(self, text: str) -> Recipe:

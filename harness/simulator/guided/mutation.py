@@ -28,7 +28,7 @@ from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
 from onethrone.harness.simulator.knobs import Knobs, draw_knobs
-from onethrone.nemesis.faults import KINDS, Fault, When, usual
+from onethrone.nemesis.faults import KINDS, Fault, When, default_kinds
 from onethrone.nemesis.kinds.base import log_uniform
 from onethrone.nemesis.schedule import SEED_MAX, Schedule
 from onethrone.nemesis.targets import REPORTER
@@ -146,7 +146,7 @@ def _add(faults: list[Fault], at_s: float, when: When | None, knobs: Knobs, rng:
     """One more fault, if there is room.  Simple kinds are more likely, since they are the most precise."""
     if len(faults) == FAULTS_MAX:
         return
-    kinds = [KINDS[name] for name in knobs.kinds or usual()]
+    kinds = [KINDS[name] for name in knobs.kinds or default_kinds()]
     [kind] = rng.choices(kinds, [(1 + kind.simplicity) ** -2 for kind in kinds])
     card = rng.choice(kind.deposing + kind.others)
     # Which follower a fault hits depends on its id, so ids leave gaps.

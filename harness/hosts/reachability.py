@@ -36,13 +36,13 @@ from typing import Any
 
 from onethrone.harness import HostError, UnusableHosts, UsageError
 from onethrone.harness.common import signals
-from onethrone.harness.hosts import reach_on_host
+from onethrone.harness.hosts import reachability_on_host
 from onethrone.harness.hosts.provision.base import Hosts
 from onethrone.harness.hosts.ssh.config import ask
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 from onethrone.harness.systems.base import ServerPort
-from onethrone.nemesis.wording import listed
+from onethrone.nemesis.formatting import join_names
 
 LISTEN_S = 30.0
 """For a host to start the program and to listen."""
@@ -68,7 +68,7 @@ INSTALL_IP = "Install iproute2 on the host (Debian: apt-get install iproute2)."
 
 
 @dataclass(frozen=True, order=True)
-class ReachProblem:
+class ReachabilityProblem:
     """Why a host cannot take part: one sentence, which names it and whoever cannot reach it."""
 
     what: str
@@ -77,12 +77,12 @@ class ReachProblem:
 
 
 @dataclass(frozen=True)
-class Reach:
+class Reachability:
     """What was found.  Without `problems` every pair of hosts reaches each other, and every port is free."""
 
     addresses: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """By host: the address that its peers use, then those that no other host has."""
-    problems: tuple[ReachProblem, ...] = ()
+    problems: tuple[ReachabilityProblem, ...] = ()
 
     def refuse(self) -> None:
         """Raises UsageError with every problem, one a line, if there is one."""
@@ -112,7 +112,7 @@ class Reach:
         return sentences if more <= 1 else [*sentences[:SHOWN_MAX], f"and {more} more problems like these"]
 
 
-def look(
+def probe(
     remotes: Mapping[str, Remote],
     hosts: Hosts,
     ports: Sequence[ServerPort],
@@ -120,13 +120,13 @@ def look(
     *,
     network: str = "",
     given: Mapping[str, str] | None = None,
-) -> Reach:
+) -> Reachability:
     """Find the hosts' addresses, and try them.  `network` and `given` are the plan's.
 
     `privilege`: what a command on the host begins with to run as root.
     """
     own: dict[str, tuple[str, ...]] = {}
-    problems: list[ReachProblem] = []
+    problems: list[ReachabilityProblem] = []
 
     def ask(name: str) -> None:
         try:
@@ -136,24 +136,24 @@ def look(
 
     _on_all(ask, remotes)
     if problems:
-        return Reach({}, tuple(sorted(problems)))
+        return Reachability({}, tuple(sorted(problems)))
     own = {name: own[name] for name in remotes}  # which answered in any order
     options: dict[str, tuple[str, ...]] = {}
     given = {name: str(ipaddress.ip_address(address)) for name, address in (given or {}).items()}
     for name in remotes:
         options[name], why = _candidates(name, own, hosts, network, given)
-        problems += [ReachProblem(why, name, NAME_THEM)] if why else []
+        problems += [ReachabilityProblem(why, name, NAME_THEM)] if why else []
     if problems:
-        return Reach({}, tuple(problems))
+        return Reachability({}, tuple(problems))
     return _chosen(own, _Trial(remotes, options, ports, privilege))
 
 
-def again(
+def recheck(
     remotes: Mapping[str, Remote],
     addresses: Mapping[str, Sequence[str]],
     ports: Sequence[ServerPort],
     privilege: Mapping[str, str],
-) -> Reach:
+) -> Reachability:
     """Try the addresses that were found once more; the servers have to be stopped, so that their ports are free."""
     options = {name: addresses[name][:1] for name in remotes}
     return _chosen(addresses, _Trial(remotes, options, ports, privilege))
@@ -184,7 +184,7 @@ def _candidates(
 ) -> tuple[tuple[str, ...], str]:
     """The host's candidates, or none and the reason."""
     mine = list(own[name])
-    has = f"it has {listed(mine)}" if mine else "it has none that another host could reach"
+    has = f"it has {join_names(mine)}" if mine else "it has none that another host could reach"
     if name in given:
         within = [given[name]]
         if given[name] not in mine:
@@ -199,7 +199,7 @@ def _candidates(
         within = mine
     alone = [one for one in within if not _owners(one, own, name)]
     if not alone:
-        why = [f"{one} is also that of {listed(_owners(one, own, name))}" for one in within]
+        why = [f"{one} is also that of {join_names(_owners(one, own, name))}" for one in within]
         return (), f"{name} has no address of its own: {'; '.join(why) or has}"
     known = _resolved(ask(name, hosts.ssh_config)["hostname"][0])
     ordered = sorted(alone, key=lambda one: (one not in known, ":" in one, alone.index(one)))
@@ -233,10 +233,10 @@ class _Trial:
         ports: Sequence[ServerPort],
         privilege: Mapping[str, str],
     ) -> None:
-        self.against: dict[str, dict[str, list[ReachProblem]]] = {
+        self.against: dict[str, dict[str, list[ReachabilityProblem]]] = {
             name: {address: [] for address in options[name]} for name in remotes
         }
-        self.anyway: list[ReachProblem] = []
+        self.anyway: list[ReachabilityProblem] = []
         self._tokens = {name: secrets.token_hex(8) for name in remotes}
         self._free = {
             name: [_Spot(name, _any_of(options[name]), port) for port in ports if not port.peers] for name in remotes
@@ -245,8 +245,11 @@ class _Trial:
             name: [_Spot(name, address, port) for address in options[name] for port in ports if port.peers]
             for name in remotes
         }
-        rounds = -(-len(remotes) * len(ports) // reach_on_host.AT_ONCE)
-        self._reach_s = rounds * reach_on_host.TRIES * (2 * reach_on_host.TRY_S + reach_on_host.PAUSE_S) + SPARE_S
+        rounds = -(-len(remotes) * len(ports) // reachability_on_host.AT_ONCE)
+        self._reach_s = (
+            rounds * reachability_on_host.TRIES * (2 * reachability_on_host.TRY_S + reachability_on_host.PAUSE_S)
+            + SPARE_S
+        )
         self._slowness = max((remote.slowness for remote in remotes.values()), default=1.0)
         """That of the slowest host, for which all others wait."""
         ranks = max(map(len, options.values()), default=0)
@@ -315,7 +318,7 @@ class _Trial:
                 words = ", ".join(f"{_words(ports)}: {why}" for why, ports in reasons.items())
                 remedy = NAME_THEM if (host, address) in taken else OPEN_THEM
                 sentence = f"{name} cannot reach {host} at {address} {words}"
-                self.against[host][address].append(ReachProblem(sentence, host, remedy))
+                self.against[host][address].append(ReachabilityProblem(sentence, host, remedy))
 
     def _ask(self, deadline_s: float, questions: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
         """What each host answers; one that gives no answer has a problem, and is left out."""
@@ -343,7 +346,7 @@ class _Spot:
         return [self.port.protocol, self.address, self.port.number]
 
 
-def _chosen(own: Mapping[str, Sequence[str]], trial: _Trial) -> Reach:
+def _chosen(own: Mapping[str, Sequence[str]], trial: _Trial) -> Reachability:
     """For each host the first address that nothing speaks against; if there is none, what speaks against the first."""
     problems = list(trial.anyway)
     addresses = {}
@@ -354,7 +357,7 @@ def _chosen(own: Mapping[str, Sequence[str]], trial: _Trial) -> Reach:
             problems += options[first]
         others = [one for one in own[name] if one != first and not _owners(one, own, name)]
         addresses[name] = (first, *others)
-    return Reach(addresses, tuple(sorted(problems)))
+    return Reachability(addresses, tuple(sorted(problems)))
 
 
 def _any_of(addresses: Sequence[str]) -> str:
@@ -362,25 +365,27 @@ def _any_of(addresses: Sequence[str]) -> str:
     return addresses[0] if ipaddress.ip_address(addresses[0]).is_loopback else ANY
 
 
-def _not_tried(name: str, error: HostError | UsageError) -> ReachProblem:
+def _not_tried(name: str, error: HostError | UsageError) -> ReachabilityProblem:
     if isinstance(error, UsageError):
         why = f"{error.where}: {error.what}" if error.where else error.what
     else:
         why = f"{error.what} ({error.output.splitlines()[-1]})" if error.output else error.what
-    return ReachProblem(f"{name} could not be tried: {why}", name, error.remedy)
+    return ReachabilityProblem(f"{name} could not be tried: {why}", name, error.remedy)
 
 
-def _cannot_listen(spot: _Spot, code: int) -> ReachProblem:
+def _cannot_listen(spot: _Spot, code: int) -> ReachabilityProblem:
     where = "" if spot.address == ANY else f" at {spot.address}"
     if code == errno.EADDRINUSE:
-        return ReachProblem(f"{_words([spot.port])} of {spot.host} is in use{where}", spot.host, FREE_THEM)
+        return ReachabilityProblem(f"{_words([spot.port])} of {spot.host} is in use{where}", spot.host, FREE_THEM)
     why = os.strerror(code).lower() if code > 0 else "it is not an address"
-    return ReachProblem(f"{spot.host} cannot listen{where} on {_words([spot.port])}: {why}", spot.host, NAME_THEM)
+    return ReachabilityProblem(
+        f"{spot.host} cannot listen{where} on {_words([spot.port])}: {why}", spot.host, NAME_THEM
+    )
 
 
 def _words(ports: Sequence[ServerPort]) -> str:
     words = [f"{port.number}{'' if port.protocol == 'tcp' else f'/{port.protocol}'}" for port in ports]
-    return f"{'port' if len(words) == 1 else 'ports'} {listed(words)}"
+    return f"{'port' if len(words) == 1 else 'ports'} {join_names(words)}"
 
 
 # ---- the program on the host -----------------------------------------------------------------------------------------
@@ -391,7 +396,7 @@ class _Program:
 
     def __init__(self, remote: Remote, privilege: str, life_s: float, slowness: float) -> None:
         self._remote = remote
-        source = Path(reach_on_host.__file__).read_text(encoding="utf-8")
+        source = Path(reachability_on_host.__file__).read_text(encoding="utf-8")
         words = ["env", f"ONETHRONE_SLOWNESS={slowness:g}", "python3", "-u", "-c", source, f"{life_s * slowness:.0f}"]
         self._command = privilege + shlex.join(words)
         self._process: RemoteProcess | None = None

@@ -31,8 +31,8 @@ from concurrent.futures import Future
 from typing import Any, Callable, Dict, Generator, List, NamedTuple, Optional, Sequence, Set, TypeVar
 
 from onethrone.nemesis.injector import device_mapper
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pace import PACE
 from onethrone.nemesis.injector.volume import run, unmount
 
 SIZE_BYTES = 1 << 30

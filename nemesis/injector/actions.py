@@ -23,12 +23,12 @@ import tempfile
 import time
 from typing import Any, Dict, Generator, List, Optional, Set, Type
 
-from onethrone.nemesis.injector import abilities, clocks, net, queues, retries, wall_clock
+from onethrone.nemesis.injector import capabilities, faketime, net, queues, tcp_retries, wall_clock
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.deed import Deed
 from onethrone.nemesis.injector.disk_deeds import DiskDeed, FillDeed, LieDeed
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.pace import PACE
 from onethrone.nemesis.injector.processes import Op, ServerProcess
 
 CLOCK_GAP_S = 0.06
@@ -100,7 +100,7 @@ class NetDeed(Deed):
         if fault_id in self.host.rules.faults:
             addresses = self.host.rules.faults[fault_id].links
             verified.update(self.host.rules.set(fault_id, None))
-            silent = retries.later(addresses)
+            silent = tcp_retries.later(addresses)
             if silent:
                 verified["silent_ms"] = silent
         if fault_id in self.host.queues.faults:
@@ -170,11 +170,11 @@ class ClockDeed(Deed):
                 readings = yield from _ask(address)
             by = "the server" if readings else "a probe"
             if readings is None:
-                readings = yield from clocks.probe(clock, who.pid, CLOCK_GAP_S)
+                readings = yield from faketime.probe(clock, who.pid, CLOCK_GAP_S)
             # Another fault that begins or ends between the readings makes them a rate that nobody asked for.
             same = clock.bend == bend and server.who == who
             if same or clock.strobe_ms() is not None or time.monotonic() > until:
-                return {"pid": who.pid, **clocks.judge(readings, clock, by)}
+                return {"pid": who.pid, **faketime.judge(readings, clock, by)}
 
     def give_back(self, fault_id: str, again: bool) -> Op:
         verified: Dict[str, Any] = {}
@@ -207,7 +207,7 @@ class HostClockDeed(Deed):
 
     def begin(self, request: Dict[str, Any]) -> Op:
         fault_id, clock, shift = request["fault"], self.host.clock, wall_clock.shift_of(request)
-        if reason := abilities.own_clock():
+        if reason := capabilities.own_clock():
             raise Refused(reason)
         clock.hold(fault_id, shift)
         self.host.tell_guardian()
@@ -400,7 +400,7 @@ def _healed(problems: List[str]) -> Dict[str, Any]:
     return {}
 
 
-def _ask(address: List[Any]) -> Generator[float, None, Optional[List[clocks.Reading]]]:
+def _ask(address: List[Any]) -> Generator[float, None, Optional[List[faketime.Reading]]]:
     """Two readings of the server's own clock, by the four-letter word `clck`; None if it does not say."""
     readings = []
     for gap_s in (0.0, CLOCK_GAP_S):
@@ -426,7 +426,7 @@ def _ask(address: List[Any]) -> Generator[float, None, Optional[List[clocks.Read
                     else:
                         text += chunk
                 said = json.loads(text)
-                readings.append(clocks.Reading(before, time.time_ns(), said["wall_ns"], said["monotonic_ns"]))
+                readings.append(faketime.Reading(before, time.time_ns(), said["wall_ns"], said["monotonic_ns"]))
             except (OSError, ValueError, KeyError):
                 return None
     return readings

@@ -108,7 +108,7 @@ def installed(path: str | None = None) -> list[Podman | Docker]:
 
 
 def prepare(directory: str, image: str) -> None:
-    """See `harness.hosts.provision.warden.Maker`."""
+    """See `harness.hosts.provision.supervisor.Maker`."""
     linux.hold(image)
     linux.mount("proc", "/proc", "proc", linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC)
     for place in ("/run", "/dev/shm"):  # where engines would leave something on this machine

@@ -3,7 +3,7 @@
 The rules:
 
 1.  What the host itself shows counts, never its name: its kernel is not this machine's, the clock is not shared with a
-    machine around it, and no service there sets it (`nemesis.injector.abilities.own_clock`).
+    machine around it, and no service there sets it (`nemesis.injector.capabilities.own_clock`).
 2.  --allow-host-clock is needed on any host, also on those that Onethrone made.
 """
 
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from onethrone.nemesis.injector.abilities import boot_id
+from onethrone.nemesis.injector.capabilities import boot_id
 from onethrone.nemesis.storm import HOST_CLOCK
 
 NOT_ALLOWED = "nobody allowed it: add --allow-host-clock, or allow_host_clock = true under [hosts] in the plan"
@@ -25,6 +25,6 @@ def why_not(facts: Mapping[str, Any]) -> str:
     return str(facts.get("own_clock", "the host did not say whether its clock is its own"))
 
 
-def abilities(facts: Mapping[str, Any], allowed: bool) -> dict[str, str]:
-    """The ability of a host with these facts: "", or the reason why it is not there."""
+def capabilities(facts: Mapping[str, Any], allowed: bool) -> dict[str, str]:
+    """The capability of a host with these facts: "", or the reason why it is not there."""
     return {HOST_CLOCK: why_not(facts) or ("" if allowed else NOT_ALLOWED)}

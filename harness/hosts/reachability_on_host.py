@@ -1,4 +1,5 @@
-"""What `harness.hosts.reach` runs on each host: it listens where the server will, and connects to where others listen.
+"""What `harness.hosts.reachability` runs on each host: it listens where the server will, and connects to where others
+listen.
 
     python3 -c SOURCE LIFE_S
 

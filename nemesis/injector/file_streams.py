@@ -27,7 +27,7 @@ LINE_SHOWN = 500
 Line = Union[str, Dict[str, str]]
 
 
-class Tail:
+class FileStream:
     """One stream."""
 
     def __init__(self, stream: str, path: str, offset: int) -> None:

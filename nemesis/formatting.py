@@ -6,19 +6,19 @@ from collections.abc import Mapping
 from typing import Any
 
 
-def listed(names: list[str]) -> str:
+def join_names(names: list[str]) -> str:
     """n1, n2 and n3."""
     return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}" if names else "nobody"
 
 
-def after_event(trigger: Mapping[str, Any], hosts: list[str], late_ms: object) -> str:
+def describe_trigger(trigger: Mapping[str, Any], hosts: list[str], late_ms: object) -> str:
     """Which event a fault of these hosts waited for: 'when it reports "elected" (2.1 ms later)'."""
     who = "it" if hosts == [trigger.get("server")] else trigger.get("server")
     late = f" ({late_ms:.1f} ms later)" if isinstance(late_ms, int | float) and late_ms else ""
     return f'when {who} reports "{trigger.get("event")}"{late}'
 
 
-def links_of(grudge: Mapping[str, Any]) -> str:
+def describe_links(grudge: Mapping[str, Any]) -> str:
     """The links of a grudge, with the verb: by the one server that all of them share, if there is one."""
     edges = {(a, str(b)) for a, others in grudge.items() for b in others}
     names = sorted({name for edge in edges for name in edge})
@@ -26,9 +26,9 @@ def links_of(grudge: Mapping[str, Any]) -> str:
         others = [name for name in names if name != one]
         if all(one in edge for edge in edges):
             if edges == {(one, b) for b in others} | {(b, one) for b in others}:
-                return f"the links between {one} and {listed(others)} are"
+                return f"the links between {one} and {join_names(others)} are"
             if edges == {(one, b) for b in others}:
-                return f"the links from {listed(others)} to {one} are"
+                return f"the links from {join_names(others)} to {one} are"
             if edges == {(b, one) for b in others}:
-                return f"the links from {one} to {listed(others)} are"
-    return f"{len(edges)} links between {listed(names)} are"
+                return f"the links from {one} to {join_names(others)} are"
+    return f"{len(edges)} links between {join_names(names)} are"

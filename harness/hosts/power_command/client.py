@@ -25,8 +25,8 @@ from collections.abc import Sequence
 from types import TracebackType
 
 from onethrone.harness import HostError
-from onethrone.harness.hosts.outside import guardian
-from onethrone.harness.hosts.provision.base import Outside
+from onethrone.harness.hosts.power_command import watchdog
+from onethrone.harness.hosts.provision.base import PowerCommand
 
 LOG = logging.getLogger("onethrone.outside")
 
@@ -37,33 +37,37 @@ UNDOES = {FREEZE: THAW, POWER_OFF: POWER_ON}
 DEADLINE_S = 60.0
 
 
-def status(outside: Outside, host: str) -> str:
+def status(power_command: PowerCommand, host: str) -> str:
     """What the host is.  Raises HostError."""
-    said = _call(outside.command, STATUS, host).strip()
+    said = _call(power_command.command, STATUS, host).strip()
     if said not in (RUNNING, FROZEN, OFF):
-        raise HostError(host, f"`{_shown(outside, STATUS, host)}` prints {said[:60]!r}, not running, frozen or off")
+        raise HostError(
+            host, f"`{_shown(power_command, STATUS, host)}` prints {said[:60]!r}, not running, frozen or off"
+        )
     return said
 
 
-def abilities(outside: Outside | None, host: str) -> dict[str, str]:
-    """What the host can suffer as a whole: by ability, "" or the reason why not."""
+def capabilities(power_command: PowerCommand | None, host: str) -> dict[str, str]:
+    """What the host can suffer as a whole: by capability, "" or the reason why not."""
     reason = "nobody has power over these hosts from outside ([hosts] outside in a plan names a command that has)"
-    if outside is not None:
+    if power_command is not None:
         try:
-            found = status(outside, host)
+            found = status(power_command, host)
             reason = "" if found == RUNNING else f"it is {found}"
         except HostError as error:
             reason = error.what
-    able = outside.able if outside is not None else ()
+    capabilities = power_command.capabilities if power_command is not None else ()
     of_others = reason or "only a host with a kernel of its own can lose its power (vms:3)"
-    return {ability: "" if ability in able and not reason else of_others for ability in ("freeze", "power")}
+    return {
+        capability: "" if capability in capabilities and not reason else of_others for capability in ("freeze", "power")
+    }
 
 
-class PowerOverHosts:
+class PowerController:
     """Calls the command, with a guardian that undoes what is left when we die or are silent for a lease."""
 
-    def __init__(self, outside: Outside, lease_s: float) -> None:
-        self._outside = outside
+    def __init__(self, power_command: PowerCommand, lease_s: float) -> None:
+        self._outside = power_command
         self._lease_s = lease_s
         self._lock = threading.Lock()
         self._guardian: subprocess.Popen[bytes] | None = None
@@ -71,7 +75,7 @@ class PowerOverHosts:
         """What the guardian would undo: (word, host)."""
         self._ending = threading.Event()
 
-    def __enter__(self) -> PowerOverHosts:
+    def __enter__(self) -> PowerController:
         return self
 
     def __exit__(
@@ -92,7 +96,7 @@ class PowerOverHosts:
             with contextlib.suppress(OSError):  # it is gone, and a line to it was never read
                 self._guardian.stdin.close()
             with contextlib.suppress(subprocess.TimeoutExpired):
-                if self._guardian.wait(guardian.ENDS_S) == 0:
+                if self._guardian.wait(watchdog.ENDS_S) == 0:
                     return []
             return [problem for word, host in self._owed if (problem := self._unfinished(word, host))]
 
@@ -134,7 +138,7 @@ class PowerOverHosts:
         with self._lock:
             if self._guardian is None or self._guardian.poll() is not None:
                 # The first one, or the next after we were silent for a lease: that one has undone all, and ended.
-                self._guardian = guardian.start(self._outside.command, self._lease_s)
+                self._guardian = watchdog.start(self._outside.command, self._lease_s)
                 self._owed.clear()
                 threading.Thread(
                     target=self._beat, args=(self._guardian,), name="outside-heartbeat", daemon=True
@@ -173,7 +177,7 @@ def _call(command: Sequence[str], word: str, host: str) -> str:
     try:
         done = subprocess.run(
             [*command, word, host], capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=DEADLINE_S,
-            check=False, env=guardian.environment(), errors="replace",
+            check=False, env=watchdog.environment(), errors="replace",
         )  # fmt: skip
     except subprocess.TimeoutExpired:
         raise HostError(host, f"`{shown}` did not end within {DEADLINE_S:.0f} s") from None
@@ -185,5 +189,5 @@ def _call(command: Sequence[str], word: str, host: str) -> str:
     return done.stdout
 
 
-def _shown(outside: Outside, word: str, host: str) -> str:
-    return shlex.join([*outside.command, word, host])
+def _shown(power_command: PowerCommand, word: str, host: str) -> str:
+    return shlex.join([*power_command.command, word, host])

@@ -30,14 +30,13 @@ import traceback
 from typing import Any, Callable, Deque, Dict, Generator, List, Optional, Tuple
 
 from onethrone.nemesis.injector import PROTOCOL, net
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import Refused, Unsure
-from onethrone.nemesis.injector.guardian import Guard
+from onethrone.nemesis.injector.file_streams import FileStream
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.operations import Operations
-from onethrone.nemesis.injector.pace import PACE
-from onethrone.nemesis.injector.stamps import stamp
 from onethrone.nemesis.injector.starvation import Gauge
-from onethrone.nemesis.injector.tails import Tail
+from onethrone.nemesis.injector.watchdog import Guard
 
 LINE_MAX_BYTES = 1 << 20
 """Maximum length of a request."""
@@ -68,7 +67,7 @@ class ControlConnection:
         self.sock = sock
         self.incoming = b""
         self.outgoing = bytearray()
-        self.tails: Dict[str, Tail] = {}
+        self.tails: Dict[str, FileStream] = {}
         self.too_long = False  # we are inside a line that is too long, and drop it
         self.greeted = False  # `hello` came: from then on events are pushed when they happen
 
@@ -337,7 +336,7 @@ class Resident:
         if not isinstance(stream, str) or not isinstance(path, str) or not isinstance(offset, int) or offset < 0:
             raise Refused("a tail needs a stream and a path, and an offset that is not below 0")
         if self.connection is not None:
-            self.connection.tails[stream] = Tail(stream, path, offset)
+            self.connection.tails[stream] = FileStream(stream, path, offset)
         return {}
 
     def _drain(self, request: Dict[str, Any]) -> Operation:
@@ -497,3 +496,26 @@ def log(text: str) -> None:
     """To the injector's own log; never a reason to fail."""
     with contextlib.suppress(OSError):
         print("%s %s" % (time.strftime("%H:%M:%S"), text), file=sys.stderr, flush=True)
+
+
+# The stamp on every message of an injector, by which the controller maps this host's clocks to its own.
+#
+# {"sent": 81231200350, "wall": [1701446399018000100, 1701446399018000350]}
+#
+# `sent` is CLOCK_MONOTONIC when the message was written, `wall` is how far the wall clock was ahead of it then: at
+# least, and at most.  Both in nanoseconds.
+
+GOOD_NS = 20_000
+"""Between the two looks at the monotonic clock, the wall clock is read; longer than this, it is tried again."""
+TRIES = 5
+
+
+def stamp() -> Dict[str, Any]:
+    looks = []
+    for _ in range(TRIES):
+        before, wall, after = time.monotonic_ns(), time.time_ns(), time.monotonic_ns()
+        looks.append((after - before, before, wall, after))
+        if after - before <= GOOD_NS:
+            break
+    _, before, wall, after = min(looks)
+    return {"sent": after, "wall": [wall - after, wall - before]}

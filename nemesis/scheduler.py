@@ -1,7 +1,7 @@
 """The conductor: a schedule and the answers of hosts in, history ops and orders out.
 
 The model.  A driver has hosts, real or simulated, and a clock.  It walks the conductor's `timeline` and calls `due` at
-each entry's time.  The conductor returns what to do, in order: write a `Note` to the history, `Dispatch` a fault's
+each entry's time.  The conductor returns what to do, in order: write a `RecordOp` to the history, `Dispatch` a fault's
 start or stop to all of its hosts, or call `again` after a pause (`Retry`).  When all hosts have answered, the driver
 calls `answered`, and does what that returns.  So a fault goes
 
@@ -17,7 +17,7 @@ drives it on hosts, `harness.simulator.nemesis` in a simulated world, and both w
 2.  A fault that did not come into effect everywhere is no fault: its halves are undone, and it counts for nothing.
 3.  A step that takes long (a graceful stop, a host that does not answer) holds up no other.  A fault's stop waits for
     the answers to its own start.
-4.  Whatever is in force when the schedule ends is taken back (`take_back`), in whatever way it ends.
+4.  Whatever is in force when the schedule ends is taken back (`undo_all`), in whatever way it ends.
 5.  At one instant, first come the stops, then the phase, then the starts.
 6.  A stop that a host did not confirm is sent again, up to `UNDO_TRIES` times in all.  Otherwise its servers would be
     in doubt for the rest of the run.
@@ -44,10 +44,10 @@ Example: the only host of a kill answers, and the fault is in force:
     >>> conductor = Conductor(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (kill,)))
     >>> [due.at_s for due in conductor.timeline()]
     [0.0, 1.0, 1.0, 3.0, 5.0, 7.0, 9.0]
-    >>> note, send = conductor.due(conductor.timeline()[2], View(("n1", "n2", "n3"), leader="n2"))
+    >>> note, send = conductor.on_due(conductor.timeline()[2], View(("n1", "n2", "n3"), leader="n2"))
     >>> note.type, note.f, send.step, send.resolved.hosts
     ('invoke', 'kill', 'start', ('n2',))
-    >>> [ok] = conductor.answered("f1", {"n2": HostAnswer(True, {"gone": True})}, took_ms=2.5)
+    >>> [ok] = conductor.on_answers("f1", {"n2": HostAnswer(True, {"gone": True})}, took_ms=2.5)
     >>> ok.type, ok.value["evidence"]
     ('ok', {'n2': {'gone': True}})
 """
@@ -60,10 +60,10 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from onethrone.nemesis.faults import Fault, Resolved, resolve
+from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import NO_LIMITS, Limits, broken
 from onethrone.nemesis.schedule import Schedule
 from onethrone.nemesis.targets import REPORTER, View, pick, rng_of
-from onethrone.nemesis.wording import listed
 
 UNDO_TRIES, UNDO_AGAIN_S = 3, 2.0
 """Maximum number of times that a stop is sent, and seconds between them."""
@@ -76,7 +76,7 @@ _ORDER = {STOP: 0, PHASE: 1, START: 2}
 OpType = Literal["invoke", "ok", "fail", "info"]
 
 
-class Due(NamedTuple):
+class TimelineEntry(NamedTuple):
     """An entry of the timeline: a phase begins, or a fault starts or stops, `at_s` seconds after the beginning."""
 
     at_s: float
@@ -102,7 +102,7 @@ class HostAnswer(NamedTuple):
     due: int = 0
 
 
-class Note(NamedTuple):
+class RecordOp(NamedTuple):
     """An op for the history.  `resolved` is the fault that it is about, or None.
 
     `at` is when it was, in nanoseconds of the run; None is this very moment.
@@ -166,7 +166,7 @@ class StopAfter(NamedTuple):
     for_s: float
 
 
-ToDo = list[Note | Dispatch | Arm | Retry | StopAfter]
+Commands = list[RecordOp | Dispatch | Arm | Retry | StopAfter]
 
 
 class _Begun:
@@ -190,7 +190,7 @@ class _Begun:
         """The hosts that refused its start, and so have nothing to undo."""
 
 
-class Conductor:
+class NemesisScheduler:
     """Carries out one schedule.  Not safe for use from several threads at once: the driver sees to that."""
 
     def __init__(self, schedule: Schedule, limits: Limits = NO_LIMITS) -> None:
@@ -207,10 +207,10 @@ class Conductor:
         self._down: set[str] = set()
         """The servers that counted against `max_down` when a fault began last, with those that it broke."""
 
-    def timeline(self) -> list[Due]:
+    def timeline(self) -> list[TimelineEntry]:
         """All phases, starts and stops, in the order in which they are due."""
-        dues = [Due(at_s, PHASE, phase=name) for at_s, name in self._schedule.phases()]
-        dues += [Due(step.at_s, step.step, fault=step.fault) for step in self._schedule.steps()]
+        dues = [TimelineEntry(at_s, PHASE, phase=name) for at_s, name in self._schedule.phases()]
+        dues += [TimelineEntry(step.at_s, step.step, fault=step.fault) for step in self._schedule.steps()]
         return sorted(dues, key=lambda due: (due.at_s, _ORDER[due.step]))
 
     @property
@@ -228,7 +228,7 @@ class Conductor:
         """The stops that failed at their latest try."""
         return [failure for failures in self._undo_failures.values() for failure in failures]
 
-    def awaited(self, view: View) -> set[str]:
+    def servers_to_await(self, view: View) -> set[str]:
         """The servers that a driver should wait for before the next fault, which might be refused until they are back.
 
         None while a fault is in force: the wait would make it last longer, and they may be waiting for its end.
@@ -238,21 +238,21 @@ class Conductor:
         awaited = {failure.host for failure in self.undo_failures}
         return awaited if self._limits.max_down is None else awaited.union(self._held(), view.absent)
 
-    def due(self, due: Due, view: View) -> ToDo:
+    def on_due(self, due: TimelineEntry, view: View) -> Commands:
         """What to do now that the entry is due.  `view` is what is known of the ensemble at this instant."""
         if due.fault is None:
-            return [Note("controller", "info", "phase", {"phase": due.phase})]
+            return [RecordOp("controller", "info", "phase", {"phase": due.phase})]
         if due.step == STOP:
             return self._stop(due.fault.id)
         view = self._limited(view)
         return self._start(due.fault, view) if due.fault.when is None else self._arm(due.fault, view)
 
-    def answered(self, fault_id: str, answers: Mapping[str, HostAnswer], took_ms: float) -> ToDo:
+    def on_answers(self, fault_id: str, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
         """What to do now that all hosts have answered to the fault's last `Dispatch`, `took_ms` after it."""
         begun = self._begun[fault_id]
         return self._stopped(begun, answers) if begun.stopping else self._started(begun, answers, took_ms)
 
-    def reported(self, fault_id: str, answers: Mapping[str, HostAnswer], view: View) -> ToDo:
+    def on_trigger(self, fault_id: str, answers: Mapping[str, HostAnswer], view: View) -> Commands:
         """What to do now that no host waits any more for the event of an `Arm`."""
         arm = self._armed.pop(fault_id)
         came = {host: answer for host, answer in answers.items() if answer.ok}
@@ -270,18 +270,18 @@ class Conductor:
             return todo + self._begin(resolved, view, (first, began[first].due))
         return todo + self._began(_together(own), began, first)
 
-    def again(self, fault_id: str) -> ToDo:
+    def on_timer(self, fault_id: str) -> Commands:
         """What to do now that the time of a `Retry` or a `Last` is over."""
         begun = self._begun.get(fault_id)
         return [] if begun is None or begun.asked else self._undo(begun)
 
-    def take_back(self) -> ToDo:
+    def undo_all(self) -> Commands:
         """What to do at the end, whenever that comes: stop everything that is not yet being stopped."""
         self._over.update(self._armed)
         return [what for fault_id in list(self._begun) for what in self._stop(fault_id)]
 
     def _limited(self, view: View) -> View:
-        return msgspec.structs.replace(view, spared=frozenset(self._limits.never))
+        return msgspec.structs.replace(view, protected=frozenset(self._limits.never))
 
     def _held(self) -> set[str]:
         """The servers that are broken by faults that have begun, and are not confirmed to be over."""
@@ -303,7 +303,7 @@ class Conductor:
 
     # ---- one fault -------------------------------------------------------------------------------------------------
 
-    def _arm(self, fault: Fault, view: View) -> ToDo:
+    def _arm(self, fault: Fault, view: View) -> Commands:
         assert fault.when is not None
         seed = self._schedule.seed
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
@@ -318,7 +318,7 @@ class Conductor:
         )
         return [_of_arm("invoke", arm), arm]
 
-    def _began(self, resolved: Resolved, answers: dict[str, HostAnswer], first: str) -> ToDo:
+    def _began(self, resolved: Resolved, answers: dict[str, HostAnswer], first: str) -> Commands:
         """Hosts began by themselves.  What a fault of links needs on other hosts follows now."""
         begun = self._keep(resolved, (first, answers[first].due))
         begun.by_itself = answers
@@ -328,13 +328,13 @@ class Conductor:
             return [invoke, *self._started(begun, answers, took / 1e6)]
         if len(answers) == 1:
             return [invoke, Dispatch(resolved, START, answers)]
-        error = f"{listed(list(answers))} reported it at once, and each cut its own links"
+        error = f"{join_names(list(answers))} reported it at once, and each cut its own links"
         return [invoke, self._note("info", begun, error), *self._undo(begun)]
 
-    def _start(self, fault: Fault, view: View) -> ToDo:
+    def _start(self, fault: Fault, view: View) -> Commands:
         return self._begin(resolve(fault, view, self._schedule.seed), view)
 
-    def _begin(self, resolved: Resolved, view: View, event: tuple[str, int] | None = None) -> ToDo:
+    def _begin(self, resolved: Resolved, view: View, event: tuple[str, int] | None = None) -> Commands:
         refused = self._admit(resolved, view)
         begun = self._keep(resolved, event)
         invoke = self._note("invoke", begun)
@@ -352,14 +352,16 @@ class Conductor:
         begun.is_due = fault.id in self._over
         return begun
 
-    def _note(self, type: OpType, begun: _Begun, error: str | None = None, at: int | None = None, **more: Any) -> Note:
+    def _note(
+        self, type: OpType, begun: _Begun, error: str | None = None, at: int | None = None, **more: Any
+    ) -> RecordOp:
         """An op of the fault's start."""
         resolved, value = begun.resolved, begun.resolved.value(START)
         if begun.event is not None and resolved.fault.when is not None:
             value["trigger"] = {"server": begun.event[0], "event": resolved.fault.when.event}
-        return Note("nemesis", type, resolved.fault.kind, value | more, error, resolved, at)
+        return RecordOp("nemesis", type, resolved.fault.kind, value | more, error, resolved, at)
 
-    def _started(self, begun: _Begun, answers: Mapping[str, HostAnswer], took_ms: float) -> ToDo:
+    def _started(self, begun: _Begun, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
         answers = {**begun.by_itself, **answers}
         resolved = begun.resolved
         if all(answer.ok for answer in answers.values()):
@@ -372,7 +374,7 @@ class Conductor:
             if begun.event is not None:
                 found["late_ms"] = round((max(answer.done for answer in answers.values()) - begun.event[1]) / 1e6, 3)
             begun.in_force = True
-            todo: ToDo = [self._note("ok", begun, **found)]
+            todo: Commands = [self._note("ok", begun, **found)]
             if begun.is_due:
                 return todo + self._undo(begun)
             lasts_s = resolved.fault.for_s
@@ -384,7 +386,7 @@ class Conductor:
         self._forget(begun)
         return [self._note("fail", begun, error)]
 
-    def _stop(self, fault_id: str) -> ToDo:
+    def _stop(self, fault_id: str) -> Commands:
         begun = self._begun.get(fault_id)
         self._over.add(fault_id)
         if begun is None:
@@ -393,18 +395,20 @@ class Conductor:
         begun.is_due = True
         return self._undo(begun) if begun.in_force and not begun.stopping else []
 
-    def _undo(self, begun: _Begun) -> ToDo:
+    def _undo(self, begun: _Begun) -> Commands:
         begun.stopping = begun.asked = True
         begun.tries_left -= 1
         resolved = begun.resolved
-        invoke = Note("nemesis", "invoke", resolved.fault.kind, resolved.value(STOP), None, resolved)
+        invoke = RecordOp("nemesis", "invoke", resolved.fault.kind, resolved.value(STOP), None, resolved)
         return [invoke, Dispatch(resolved, STOP)]
 
-    def _stopped(self, begun: _Begun, answers: Mapping[str, HostAnswer]) -> ToDo:
+    def _stopped(self, begun: _Begun, answers: Mapping[str, HostAnswer]) -> Commands:
         resolved, error = begun.resolved, _errors(answers)
         evidence = {host: answer.verified for host, answer in answers.items() if answer.ok}
         value = resolved.value(STOP) | {"evidence": evidence}
-        todo: ToDo = [Note("nemesis", "info" if error else "ok", resolved.fault.kind, value, error or None, resolved)]
+        todo: Commands = [
+            RecordOp("nemesis", "info" if error else "ok", resolved.fault.kind, value, error or None, resolved)
+        ]
         self._undo_failures.pop(resolved.fault.id, None)
         if failed := [host for host in answers if host not in evidence and host not in begun.untouched]:
             self._undo_failures[resolved.fault.id] = [
@@ -423,12 +427,12 @@ class Conductor:
             self._broken.pop(fault_id, None)
 
 
-def _of_arm(type: OpType, arm: Arm, error: str | None = None, server: str | None = None) -> Note:
+def _of_arm(type: OpType, arm: Arm, error: str | None = None, server: str | None = None) -> RecordOp:
     """An op of a fault that waits for an event: nothing of it is in effect."""
     fault = arm.fault
     value = {"fault": fault.id, "step": ARM, "hosts": list(arm.hosts), "effects": []}
     value |= {"when": msgspec.to_builtins(fault.when)} | ({"server": server} if server else {})
-    return Note("nemesis", type, fault.kind, value, error)
+    return RecordOp("nemesis", type, fault.kind, value, error)
 
 
 def _together(parts: Iterable[Resolved]) -> Resolved:
@@ -449,7 +453,7 @@ def _alike(answers: Mapping[str, HostAnswer]) -> str:
     hosts: dict[str, list[str]] = {}
     for host, answer in answers.items():
         hosts.setdefault(answer.error, []).append(host)
-    return "; ".join(f"{listed(who)}: {error}" for error, who in hosts.items() if error)
+    return "; ".join(f"{join_names(who)}: {error}" for error, who in hosts.items() if error)
 
 
 def _errors(answers: Mapping[str, HostAnswer]) -> str:

@@ -29,7 +29,7 @@ import time
 import traceback
 from typing import Any, Dict, List, Optional
 
-from onethrone.nemesis.injector import attached, clocks, linux, mapped, net, queues, wall_clock
+from onethrone.nemesis.injector import attached, faketime, linux, mapped_disk, net, queues, wall_clock
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.volume import unmount
 
@@ -155,10 +155,10 @@ def heal(state: Dict[str, Any], lease_s: float) -> List[str]:
         for device in state.get("queues", [])
         if not queues.delete_root(device)
     ]
-    mapped.repair(state.get("disk"))
+    mapped_disk.repair(state.get("disk"))
     for clock in state.get("clocks", []):
         try:
-            clocks.heal_file(clock)
+            faketime.heal_file(clock)
         except OSError as error:
             _say("cannot heal a clock: %s" % error)
     wrong = wall_clock.heal(state.get("host_clock"))
@@ -178,7 +178,7 @@ def heal(state: Dict[str, Any], lease_s: float) -> List[str]:
     stuck.extend("our server cannot be killed (process %d)" % who.pid for who in servers if linux.alive(who))
     for path in state.get("mounts", []):
         unmount(path)
-    mapped.remove(state.get("disk"))
+    mapped_disk.remove(state.get("disk"))
     for path in state.get("files", []):
         try:
             os.unlink(path)

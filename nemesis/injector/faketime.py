@@ -41,9 +41,9 @@ import time
 from typing import Any, Dict, Generator, List, NamedTuple, Optional
 
 from onethrone.nemesis.injector import linux
-from onethrone.nemesis.injector.abilities import faketime_library
+from onethrone.nemesis.injector.capabilities import faketime_library
+from onethrone.nemesis.injector.deadlines import PACE
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.pace import PACE
 
 SECOND = 1_000_000_000
 

@@ -30,7 +30,7 @@ EMULATED = ("-accel", "tcg,tb-size=256", "-cpu", "Nehalem")
 
 
 def prepare(directory: str, image: str) -> None:
-    """See `harness.hosts.provision.warden.Maker`."""
+    """See `harness.hosts.provision.supervisor.Maker`."""
     linux.hold(image)
     linux.mount("proc", "/proc", "proc", linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC)
 

@@ -1,12 +1,12 @@
-"""What this host can do, found by trying: by ability, "" where it can, otherwise the reason why not.
+"""What this host can do, found by trying: by capability, "" where it can, otherwise the reason why not.
 
-An ability is tried out, never inferred from a version.  What is tried is undone, and touches nothing that is the host's
-own, or the injector's: it works in a table of its own in nftables, and queues in a network namespace of its own.
+A capability is tried out, never inferred from a version.  What is tried is undone, and touches nothing that is the
+host's own, or the injector's: it works in a table of its own in nftables, and queues in a network namespace of its own.
 
 The module uses the standard library alone, and nothing of the injector.  So the resident imports it, and `onethrone
 hosts check` sends its source to a host that has no injector yet, where it runs as a program and prints `facts` as JSON:
 
-    ssh n1 sudo python3 - /var/lib/onethrone < abilities.py
+    ssh n1 sudo python3 - /var/lib/onethrone < capabilities.py
 """
 
 from __future__ import annotations
@@ -70,9 +70,9 @@ LIST_TARGETS_HEAD = struct.pack("=5I", 4, 0, 0, 4096, 312)
 
 
 def probe() -> Generator[float, None, Dict[str, str]]:
-    """Tries every ability.  Yields between two of them, so that a resident can answer others in the meantime."""
+    """Tries every capability.  Yields between two of them, so that a resident can answer others in the meantime."""
     found: Dict[str, str] = {}
-    for ability, tried in (
+    for capability, tried in (
         ("nft", nft),
         ("dup", lambda: found["nft"] or dup()),
         ("netem", lambda: queueing("netem", "delay 1ms")),
@@ -82,7 +82,7 @@ def probe() -> Generator[float, None, Dict[str, str]]:
         ("mount", mount),
         ("device-mapper", device_mapper),
     ):
-        found[ability] = tried()
+        found[capability] = tried()
         yield 0.0
     return found
 
@@ -225,7 +225,7 @@ def boot_id() -> str:
 
 
 def facts(place: str) -> Dict[str, Any]:
-    """The abilities, and what else a run wants to know of a host.  `place` is the folder for its files."""
+    """The capabilities, and what else a run wants to know of a host.  `place` is the folder for its files."""
     while not os.path.isdir(place):
         place = os.path.dirname(place) or "/"
     disk = os.statvfs(place)
@@ -239,7 +239,7 @@ def facts(place: str) -> Dict[str, Any]:
         "disk_writable": os.access(place, os.W_OK),
         "boot_id": boot_id(),
         "own_clock": own_clock(),
-        "abilities": probe_at_once(),
+        "capabilities": probe_at_once(),
     }
 
 

@@ -1,6 +1,6 @@
 """The process that a lab lives in: it makes the hosts, watches over them, and removes every trace of them.
 
-This module runs as a program (`python -m onethrone.harness.hosts.provision.warden serve ...`), inside a user
+This module runs as a program (`python -m onethrone.harness.hosts.provision.supervisor serve ...`), inside a user
 namespace where the caller is not root, and needs the standard library only.
 
     warden   outside of the lab's pid namespace; the only process that knows the hosts' pids as this machine sees them
@@ -40,7 +40,7 @@ import sys
 import time
 from typing import NoReturn, Protocol
 
-from onethrone.harness.hosts.provision import container, lab_host, linux, machine
+from onethrone.harness.hosts.provision import container_host, lab_host, linux, vm_host
 
 
 class Maker(Protocol):
@@ -56,7 +56,7 @@ class Maker(Protocol):
         """Make host `n<number>`, and report that it is ready."""
 
 
-MAKERS: dict[str, Maker] = {"lab": lab_host, "containers": container, "vms": machine}
+MAKERS: dict[str, Maker] = {"lab": lab_host, "containers": container_host, "vms": vm_host}
 """By the scheme of their hosts."""
 
 FILES_DEADLINE_S = 30.0
@@ -107,7 +107,7 @@ def sweep(directory: str, lock: int) -> None:
 def _remove_cgroups(directory: str) -> None:
     for _ in range(_SWEEPS_MAX):
         try:
-            for cgroup in container.cgroups_of(directory):
+            for cgroup in container_host.cgroups_of(directory):
                 os.rmdir(cgroup)
             return
         except OSError:  # its last processes are still dying

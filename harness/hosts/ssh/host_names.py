@@ -24,7 +24,7 @@ _DEPTH_MAX = 16
 _FILES_MAX = 1000
 
 
-def named_hosts(ssh_config: Path) -> list[str]:
+def host_names(ssh_config: Path) -> list[str]:
     """The hosts that a config names outright, without patterns, each once.  UsageError when it cannot be read."""
     left = iter(range(_FILES_MAX))
     try:
