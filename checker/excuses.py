@@ -11,7 +11,7 @@ The rules:
 
 1.  An excuse stops the clock.  Afterwards the clock goes on from where it was (`waits`).
 2.  A *stall* is a delay that is long enough to trip the system's failure detector.  It restarts the clock.
-3.  Excuses acquit only while they add up to at most one bound (`checker.account.Stretch`).
+3.  Excuses acquit only while they add up to at most one bound (`checker.time_account.Stretch`).
 
 Example: the bound is 3 s.  Two excuses take 2 s out of 10 s, so the bound ran out at 4 s.  A stall divides the time.
 
@@ -30,7 +30,7 @@ from typing import NamedTuple
 
 from onethrone.checker.history import Op
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import seconds
+from onethrone.checker.results import seconds
 from onethrone.checker.servers import FOR_EVER
 
 RECOVERY_NS = 1_000_000_000

@@ -4,9 +4,9 @@ Majority: more than half of the voters.  Hierarchical (ZooKeeper's QuorumHierarc
 has a weight; a group agrees when members with more than half of its weight do; a quorum is more than half of the groups
 that have any weight.  Only voters count, and each once.
 
-    >>> Quorum({1, 2, 3, 4, 5}).of([1, 2, 2, 9])
+    >>> Quorum({1, 2, 3, 4, 5}).is_quorum([1, 2, 2, 9])
     False
-    >>> Quorum({1, 2, 3, 4, 5, 6}, groups=[{1, 2, 3}, {4, 5, 6}]).of([1, 2, 4, 5])
+    >>> Quorum({1, 2, 3, 4, 5, 6}, groups=[{1, 2, 3}, {4, 5, 6}]).is_quorum([1, 2, 4, 5])
     True
 """
 
@@ -28,7 +28,7 @@ class Quorum:
         self.groups = [frozenset(group) & self.voters for group in groups]
         self.weights = dict(weights or {})
 
-    def of(self, sids: Iterable[int]) -> bool:
+    def is_quorum(self, sids: Iterable[int]) -> bool:
         """Whether `sids` (strangers, observers and repetitions among them count nothing) hold a quorum."""
         present = self.voters.intersection(sids)
         if not self.groups:
@@ -37,7 +37,7 @@ class Quorum:
         agreed = [group for group in weighty if 2 * self._weight(group & present) > self._weight(group)]
         return 2 * len(agreed) > len(weighty)
 
-    def spared(self) -> int:
+    def tolerated_failures(self) -> int:
         """How many voters, whichever they are, may be missing while the rest holds a quorum.
 
         Groups make it fewer than a minority: the cheapest way to the end of all quorums is half of the groups, in each

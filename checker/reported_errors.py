@@ -44,10 +44,10 @@ class ReportedError(msgspec.Struct):
     @property
     def words(self) -> str:
         """How many there were of what: "3 digest mismatches"."""
-        return in_words(self.count, self.signature)
+        return describe_count(self.count, self.signature)
 
 
-def in_words(count: int, signature: str) -> str:
+def describe_count(count: int, signature: str) -> str:
     """
     >>> in_words(1, "digest mismatch"), in_words(2, "digest mismatch"), in_words(2, "Exception in Learner.sync")
     ('1 digest mismatch', '2 digest mismatches', '2 Exceptions in Learner.sync')

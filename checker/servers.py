@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from onethrone.checker.vocabulary import RunOp, State
+from onethrone.checker.schema import RunOp, State
 
 FOR_EVER: Final = (1 << 62) - 1
 """The greatest number that compiled code keeps in a machine word."""
@@ -51,7 +51,7 @@ class Servers:
     def follows(self, host: str, leader: str) -> bool:
         """Whether `host` is the `leader`, or follows it in its epoch, in broadcast, as far as is known."""
         lead, serves = self.serves[leader], self.serves[host]
-        return lead is not None and serves is not None and agree(serves, lead)
+        return lead is not None and serves is not None and may_follow(serves, lead)
 
     def picture(self) -> Servers:
         """A copy, for a message that may have to be written later."""
@@ -87,6 +87,6 @@ class Servers:
         return words + (f" ({state.phase})" if state.phase and state.phase not in ("broadcast", "election") else "")
 
 
-def agree(serves: Serves, lead: Serves) -> bool:
+def may_follow(serves: Serves, lead: Serves) -> bool:
     """Whether a server that serves so may follow this leader: what is unknown differs from nothing."""
     return serves == lead or (serves[0] in (None, lead[0]) and (lead[1] is None or serves[1] in (None, lead[1])))

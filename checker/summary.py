@@ -7,19 +7,19 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.catalog import LIVENESS, MEASURED_ONLY, PROMISE_NAMES
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import History
-from onethrone.checker.names import LIVENESS, ORDER, REPORTED
+from onethrone.checker.inconclusive import Happened
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import Reason, Result, Valid, seconds
-from onethrone.checker.vacuity import Happened
-from onethrone.checker.vocabulary import FOR_REPORTS, Bound
+from onethrone.checker.results import Reason, Result, Valid, seconds
+from onethrone.checker.schema import FOR_REPORTS, Bound
 
 LABELS = {"longest_without_leader_s": "longest wait", "longest_leaderless_s": "longest without a leader"}
 """The figures of `convergence` whose keys do not say what they are.  The first key is older than the second."""
 
 
-class Longest(msgspec.Struct, frozen=True):
+class LongestTimes(msgspec.Struct, frozen=True):
     """The two figures of every summary, for one run or for many."""
 
     leaderless_s: Bound = 0.0
@@ -28,21 +28,21 @@ class Longest(msgspec.Struct, frozen=True):
     """The longest wait that `convergence` judged; None where it is not judged."""
 
     @classmethod
-    def of(cls, convergence: Result) -> Longest:
+    def of(cls, convergence: Result) -> LongestTimes:
         stats = convergence.stats
         wait_s = stats.get("longest_without_leader_s") if convergence.judged else None
         return cls(stats.get("longest_leaderless_s", 0.0), wait_s)
 
-    def __or__(self, other: Longest) -> Longest:
+    def __or__(self, other: LongestTimes) -> LongestTimes:
         """The greater of each figure."""
         waits = [wait_s for wait_s in (self.wait_s, other.wait_s) if wait_s is not None]
-        return Longest(max(self.leaderless_s, other.leaderless_s), max(waits, default=None))
+        return LongestTimes(max(self.leaderless_s, other.leaderless_s), max(waits, default=None))
 
     @property
     def sentence(self) -> str:
         """Empty if nothing was measured."""
         judged = "" if self.wait_s is None else f"; longest judged wait: {self.wait_s} s"
-        return f"Longest time without a leader: {self.leaderless_s} s{judged}." if self != Longest() else ""
+        return f"Longest time without a leader: {self.leaderless_s} s{judged}." if self != LongestTimes() else ""
 
 
 def label(promise: str, figure: str) -> str:
@@ -73,7 +73,7 @@ def summarize(
     else:
         head = _valid("What it claims held" if seen else "Valid", _held(results), unjudged, happened)
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
-    parts = [Longest.of(results["convergence"]).sentence, untested and f"Not tested: {untested}."]
+    parts = [LongestTimes.of(results["convergence"]).sentence, untested and f"Not tested: {untested}."]
     if seen:
         broken = f"{_listed([result.name for result in seen])} broke, which the system does not claim"
         first = f"{seen[0].violations[0].message}."
@@ -82,10 +82,10 @@ def summarize(
             head = Summary(f"Valid only in part: {broken}: {first}", f"Valid only in part: {broken}", first)
         else:
             parts.append(f"Also, {broken}: {first}")
-    return followed_by(head, *parts)
+    return append_sentences(head, *parts)
 
 
-def followed_by(head: Summary, *sentences: str) -> Summary:
+def append_sentences(head: Summary, *sentences: str) -> Summary:
     """A summary with more sentences at its end; empty ones are left out."""
     text, details = (" ".join(filter(None, [start, *sentences])) for start in (head.text, head.details))
     return Summary(text, head.headline, details)
@@ -135,7 +135,7 @@ def _listed(parts: Sequence[str]) -> str:
 
 
 def _unjudged(unjudged: Sequence[str]) -> str:
-    names = [name for name in ORDER if name in unjudged and name not in REPORTED]
+    names = [name for name in PROMISE_NAMES if name in unjudged and name not in MEASURED_ONLY]
     return f" (not judged: {', '.join(names)})" if names else ""
 
 
@@ -151,12 +151,12 @@ def _invalid(broken: Sequence[Result]) -> Summary:
     return Summary(f"{headline}; {which} at {seconds(first.time)} s: {first.message}.", headline, "")
 
 
-def notes(history: History, world: Availability, unknown_f: Mapping[str, int]) -> list[str]:
+def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int]) -> list[str]:
     """What was found odd and breaks no promise."""
     found = list(history.notes)
-    for host, index in world.conditions.stopped_by_themselves:
+    for host, index in cluster.fault_state.stopped_by_themselves:
         found.append(f"{host} stopped though no fault had it down (op {index})")
-    found += world.conditions.starvation.notes(world.now)
+    found += cluster.fault_state.starvation.notes(cluster.now)
     for f, count in unknown_f.items():
         if f not in FOR_REPORTS:
             found.append(f"{plural(count, 'op')} with f {f!r}, which no checker knows")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from onethrone.checker.promises.base import Result
-from onethrone.checker.vocabulary import RunOp
+from onethrone.checker.results import Result
+from onethrone.checker.schema import RunOp
 
 
 def of(run: RunOp) -> dict[str, str]:

@@ -2,7 +2,7 @@
 
 `check(path)` reads the history once, as a stream, and ends with a `Verdict`.  A verdict is `True` (valid), `False`
 (invalid) or "unknown".  Invalid beats unknown beats valid: a broken promise stays broken however much is missing, and
-nothing is valid that lacks a reason to be (`checker.vacuity`).
+nothing is valid that lacks a reason to be (`checker.inconclusive`).
 """
 
 from __future__ import annotations
@@ -13,19 +13,20 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import groups, summary, systems, vacuity, witnesses
-from onethrone.checker.account import Suspect
-from onethrone.checker.decoding import Decoding
-from onethrone.checker.groups import combine
+from onethrone.checker import cross_check, inconclusive, summary, systems
+from onethrone.checker import group_results as groups
+from onethrone.checker.catalog import PromiseNames
+from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.fast_decoder import Decoding
+from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
-from onethrone.checker.names import PromiseNames
-from onethrone.checker.promises.base import Reason, Result, Valid, Violation, seconds
 from onethrone.checker.promises.convergence import Convergence
 from onethrone.checker.promises.stepping_down import SteppingDown
 from onethrone.checker.reported_errors import ReportedError
-from onethrone.checker.routing import Routing
-from onethrone.checker.summary import Longest
-from onethrone.checker.vocabulary import ValueProblem
+from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
+from onethrone.checker.schema import InvalidValue
+from onethrone.checker.summary import LongestTimes
+from onethrone.checker.time_account import Suspect
 
 
 class Verdict(msgspec.Struct, omit_defaults=True):
@@ -36,7 +37,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     unknown: list[Reason]
     """Why it is unknown (or would be, were it not invalid)."""
     results: list[Result]
-    """In the order of `checker.names`: safety first."""
+    """In the order of `checker.catalog`: safety first."""
     notes: list[str]
     """What was found odd and breaks no promise."""
     run: dict[str, Any]
@@ -44,7 +45,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
     and its number of ops."""
     counts: dict[str, Any]
     """What happened, counted."""
-    complaints: list[ReportedError] = []
+    reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
     """What the servers themselves reported as wrong.  No verdict depends on it."""
     groups: dict[str, groups.GroupVerdict] = {}
     """In a run with groups, each of them."""
@@ -58,19 +59,19 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         return [reason.message for reason in self.unknown]
 
     @property
-    def lacks_only_a_fault(self) -> bool:
+    def lacks_only_faults(self) -> bool:
         """Whether the only reason for doubt is that no fault was verified."""
         return [reason.code for reason in self.unknown] == ["no-fault"]
 
     @property
     def account_s(self) -> dict[str, float]:
-        """The seconds in each state of the account of time (`checker.account`), added up over all groups."""
+        """The seconds in each state of the account of time (`checker.time_account`), added up over all groups."""
         return next((dict(result.stats["account_s"]) for result in self.results if "account_s" in result.stats), {})
 
     @property
-    def longest(self) -> Longest:
+    def longest(self) -> LongestTimes:
         """The longest real time without a leader, and the longest judged wait."""
-        return next((Longest.of(r) for r in self.results if r.name == "convergence"), Longest())
+        return next((LongestTimes.of(r) for r in self.results if r.name == "convergence"), LongestTimes())
 
     @property
     def violations(self) -> list[Violation]:
@@ -100,7 +101,7 @@ def check(path: str | Path) -> Verdict:
     """Checks the history at `path` (the file, or a run's folder).  Raises HistoryError."""
     history = read(path)
     try:
-        routing = Routing(vacuity.knowledge_ends(history))
+        routing = Dispatcher(inconclusive.find_horizon(history))
     except OSError as error:
         why = f"cannot be read: {error.strerror}; give a file, which can be read more than once"
         raise HistoryError(history.path, None, why) from None
@@ -108,17 +109,17 @@ def check(path: str | Path) -> Verdict:
         began = routing.run is not None
         try:
             routing.feed(ops)
-        except ValueProblem as problem:
-            raise HistoryError(history.path, history.line_of(routing.at), str(problem)) from None
+        except InvalidValue as problem:
+            raise HistoryError(history.path, history.line_of(routing.error_index), str(problem)) from None
         del ops  # while they are in the processor's cache
         if not began and routing.run is not None:
             history.decode_lines = Decoding(routing.run).decode_lines
     if routing.run is None:
         raise HistoryError(history.path, None, "there is no op in it")
-    return conclude(routing, history, history)
+    return build_verdict(routing, history, history)
 
 
-def _consult_witnesses(routing: Routing, ops: Iterable[Op]) -> None:
+def _consult_witnesses(routing: Dispatcher, ops: Iterable[Op]) -> None:
     suspects: dict[str | None, list[tuple[Suspect, int]]] = {
         group: [
             (suspect, promise.bound_ns)
@@ -129,37 +130,37 @@ def _consult_witnesses(routing: Routing, ops: Iterable[Op]) -> None:
         for group, judging in routing.judging.items()
     }
     if any(suspects.values()):
-        witnesses.consult(ops, suspects, routing.written)
+        cross_check.consult(ops, suspects, routing.written)
 
 
-def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict:
+def build_verdict(routing: Dispatcher, history: History, again: Iterable[Op]) -> Verdict:
     """The verdict on the ops that `routing` was fed.
 
     `history` gives what its reader noted.  `again` gives the same ops from their beginning; they are read where a
     violation has to name ops that nothing was kept of.  Raises AssertionError if no `run` op was fed.
     """
-    run, world, happened = routing.run, routing.world, routing.happened
+    run, cluster, happened = routing.run, routing.cluster, routing.facts
     assert run is not None
-    assert world is not None
+    assert cluster is not None
     routing.drain()
     if routing.durability is not None and routing.durability.lost():
         routing.durability.find_proofs(again)
     if run.complete_reports is False:
         _consult_witnesses(routing, again)
-    world.lines_missing = history.missing
-    holes, reasons = vacuity.missing(run, happened.end, history.missing, routing.order.late, routing.unreadable)
-    hindered = vacuity.hindered(run, happened.end)
+    cluster.lines_missing = history.missing
+    holes, reasons = inconclusive.missing(run, happened.end, history.missing, routing.order.late, routing.unreadable)
+    hindered = inconclusive.hindered(run, happened.end)
     reasons += hindered.values()
     by_group: dict[str | None, dict[str, Result]] = {}
     for group, judging in routing.judging.items():
         by_group[group] = results = {promise.name: promise.finish() for promise in judging.promises}
         for result in results.values():
             result.judged = result.judged and result.name not in run.unjudged
-            vacuity.withdraw(result, judging.world.voters, holes, routing.order.late, hindered)
-            vacuity.withdraw_after_lie(result, happened)
+            inconclusive.withdraw(result, judging.cluster.voters, holes, routing.order.late, hindered)
+            inconclusive.withdraw_after_lie(result, happened)
     if run.groups is not None:
         results = groups.in_one(by_group)
-    reasons += vacuity.too_little(results, happened, routing.worlds)
+    reasons += inconclusive.too_little(results, happened, routing.worlds)
     judged = [result for result in results.values() if result.decides]
     several = systems.of(run)
     systems.name_in(judged, several)
@@ -173,13 +174,13 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
     if valid is True and reasons:
         valid = "unknown"
     words = summary.summarize(valid, results, run.unjudged, reasons, happened)
-    words = summary.followed_by(words, routing.complaints.summary())
+    words = summary.append_sentences(words, routing.complaints.summary())
     return Verdict(
         valid,
         words.text,
         reasons,
         list(results.values()),
-        [*summary.notes(history, world, routing.unknown_f), *routing.silence.notes],
+        [*summary.notes(history, cluster, routing.unknown_f), *routing.silence.notes],
         {
             "name": run.name,
             "seed": run.seed,
@@ -187,7 +188,7 @@ def conclude(routing: Routing, history: History, again: Iterable[Op]) -> Verdict
             **({"systems": several} if several else {}),
             "history": str(history.path),
             "ops": routing.ops,
-            "length_s": seconds(world.now),
+            "length_s": seconds(cluster.now),
         },
         {
             "faults": dict(happened.faults),

@@ -6,29 +6,28 @@ reader    reads it as a stream
 ordering  sorts ops by when they happened
 """
 
-from onethrone.checker.history.op import NO_JSON, NO_OP, Op, OpType, Process, decode, encode, why_no_json
-from onethrone.checker.history.ordering import REORDER_OPS_MAX, REORDER_WINDOW_NS, Ordered, ordered
-from onethrone.checker.history.reader import LINE_BYTES_MAX, NAMES, History, HistoryError, locate, read
+from onethrone.checker.history.op import JSON_ERRORS, Op, OpType, Process, decode, describe_json_error, encode
+from onethrone.checker.history.ordering import REORDER_OPS_MAX, REORDER_WINDOW_NS, ReorderBuffer, ordered
+from onethrone.checker.history.reader import FILE_NAMES, LINE_BYTES_MAX, History, HistoryError, locate, read
 from onethrone.checker.history.writer import Writer
 
 __all__ = [
+    "FILE_NAMES",
+    "JSON_ERRORS",
     "LINE_BYTES_MAX",
-    "NAMES",
-    "NO_JSON",
-    "NO_OP",
     "REORDER_OPS_MAX",
     "REORDER_WINDOW_NS",
     "History",
     "HistoryError",
     "Op",
     "OpType",
-    "Ordered",
     "Process",
+    "ReorderBuffer",
     "Writer",
     "decode",
+    "describe_json_error",
     "encode",
     "locate",
     "ordered",
     "read",
-    "why_no_json",
 ]

@@ -32,16 +32,13 @@ import msgspec
 Process = int | str
 """Who did or reported it: the number of a client, or a name."""
 
-NO_JSON = (msgspec.DecodeError, ValueError, RecursionError)
+JSON_ERRORS = (msgspec.DecodeError, ValueError, RecursionError)
 """What readers of JSON raise: RecursionError where brackets nest thousands deep, a plain ValueError where a number has
 thousands of digits, UnicodeDecodeError (a ValueError, too) where the text is not UTF-8."""
 
-NO_OP = NO_JSON
-"""What `decode` raises for a line that is not an op."""
 
-
-def why_no_json(error: BaseException) -> str:
-    """What is wrong with the text, in words of ours; `error` is one of `NO_JSON`."""
+def describe_json_error(error: BaseException) -> str:
+    """What is wrong with the text, in words of ours; `error` is one of `JSON_ERRORS`."""
     if isinstance(error, UnicodeDecodeError):
         return f"it is not text in UTF-8 (byte {error.start + 1})"
     if isinstance(error, UnicodeEncodeError):
@@ -104,7 +101,7 @@ def encode(op: Op) -> bytes:
 
 
 def decode_lines(lines: bytes, by: msgspec.json.Decoder[Op] = decoder) -> list[Op]:
-    """An op for each of these whole lines.  Raises one of `NO_OP`, also for a field that is new to us."""
+    """An op for each of these whole lines.  Raises one of `JSON_ERRORS`, also for a field that is new to us."""
     ops = by.decode_lines(lines)
     # msgspec passes over blank lines.  To count them this way takes half as long as `lines.count(b"\n")`.
     if len(ops) != len(lines) - len(lines.replace(b"\n", b"")):

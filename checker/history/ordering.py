@@ -7,7 +7,7 @@ it honest:
 *   Ops of one process that came in the order of its own clock (`host_time`) stay in that order, whatever the jitter of
     the mapping did to their `time`.
 *   Nothing is held back longer than `REORDER_WINDOW_NS` of history (or `REORDER_OPS_MAX` ops).  An op that comes later
-    than that comes out at once, out of its order, and its index is noted in `Ordered.late`; a verdict with late ops is
+    than that comes out at once, out of its order, and its index is noted in `ReorderBuffer.late`; a verdict with late ops is
     at best `unknown`.
 *   An op that its `time` puts behind a later one of its own host's clock is noted in the same way.
 
@@ -48,7 +48,7 @@ class _Reached:
         """The greatest `host_time` that was given out."""
 
 
-class Ordered:
+class ReorderBuffer:
     """Sorts a stream of ops by `time` over a bounded window: `push` each, `pop_ready` after it, `pop_all` last."""
 
     def __init__(self, window_ns: int = REORDER_WINDOW_NS, ops_max: int = REORDER_OPS_MAX) -> None:
@@ -142,7 +142,7 @@ class Ordered:
 
 def ordered(ops: Iterable[Op], window_ns: int = REORDER_WINDOW_NS, ops_max: int = REORDER_OPS_MAX) -> Iterator[Op]:
     """`ops` in the order of `time`, as far as a bounded window can tell; see the rules above."""
-    order = Ordered(window_ns, ops_max)
+    order = ReorderBuffer(window_ns, ops_max)
     for op in ops:
         order.push(op)
         yield from order.pop_ready()

@@ -23,12 +23,12 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, cast
 
-from onethrone.checker.history.op import NO_OP, TIME_MAX, Op, decode, decode_lines, why_no_json
+from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, decode_lines, describe_json_error
 
 LINE_BYTES_MAX = 16 << 20
 """Maximum length of a line.  A file without newlines is not read into memory as one line."""
 
-NAMES = ("history.jsonl", "history.jsonl.gz")
+FILE_NAMES = ("history.jsonl", "history.jsonl.gz")
 """Names that a history has in the folder of a run; a campaign packs the histories of runs that passed."""
 
 RATIO_MAX = 200
@@ -169,7 +169,7 @@ class History(Iterable[Op]):
         for tail, whole in self._tails():
             lines = tail.split(b"\n")
             for line in reversed(lines if whole else lines[1:]):
-                with contextlib.suppress(*NO_OP):
+                with contextlib.suppress(*JSON_ERRORS):
                     return decode(line)
         return None
 
@@ -195,7 +195,7 @@ class History(Iterable[Op]):
     def _decode(self, whole: bytes, first_line: int) -> list[Op]:
         try:
             return self.decode_lines(whole)
-        except NO_OP:
+        except JSON_ERRORS:
             pass  # find the line, or the field that is new to us
         return [self._decode_line(text, first_line + n) for n, text in enumerate(whole[:-1].split(b"\n"))]
 
@@ -204,15 +204,15 @@ class History(Iterable[Op]):
             raise HistoryError(self.path, line, "the line is empty; every line is one op")
         try:
             return decode(text)
-        except NO_OP as error:
-            raise HistoryError(self.path, line, f"not an op: {why_no_json(error)}") from None
+        except JSON_ERRORS as error:
+            raise HistoryError(self.path, line, f"not an op: {describe_json_error(error)}") from None
 
     def _decode_last(self, tail: bytes, line: int) -> list[Op]:
         try:
             return [decode(tail)]
-        except NO_OP as error:
+        except JSON_ERRORS as error:
             if line == 1:
-                raise HistoryError(self.path, line, f"not an op: {why_no_json(error)}") from None
+                raise HistoryError(self.path, line, f"not an op: {describe_json_error(error)}") from None
             self.cut = True
             self.notes.append(f"line {line} is cut ({len(tail)} bytes of it are there) and was left out")
             return []
@@ -260,12 +260,12 @@ def locate(path: str | Path) -> Path:
     path = Path(path)
     if path.is_dir():
         folder = path
-        for name in NAMES:
+        for name in FILE_NAMES:
             if (folder / name).exists():
                 return folder / name
         if (folder / "campaign.jsonl").exists():
             raise HistoryError(folder, None, "this is the folder of a campaign; give one of its runs, below `runs`")
-        path = folder / NAMES[0]
+        path = folder / FILE_NAMES[0]
         raise HistoryError(path, None, "there is no history in this folder; give a run's folder or a history file")
     if not path.exists():
         raise HistoryError(path, None, "no such file; give a run's folder or a history file")

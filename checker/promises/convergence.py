@@ -1,6 +1,6 @@
 """Promise `convergence`: a majority that is up and can talk has one established leader within a stated bound.
 
-The rule.  `Availability.majority` is the majority M that has to have a leader: all of M are fit, every pair in M hears
+The rule.  `ClusterState.majority` is the majority M that has to have a leader: all of M are fit, every pair in M hears
 each other both ways, and every other voter is down, paused, or cut from all of M in both directions.  M has *converged*
 when one member of M is established as leader, in broadcast, and every other member follows it, in broadcast and in its
 epoch, as far as they say.  As long as M has to have a leader, it is never without one for longer than the bound:
@@ -13,9 +13,9 @@ A *window* is the time in which one M has to have a leader without a break.  A s
 break.  A window that ended before its bound, and without convergence, tests nothing and is counted as `short`.
 
 The time in which a member's host was starved is not held against M (`checker.excuses`), nor is the time that a second
-witness contradicts (`checker.witnesses`).  That M is not accused does not acquit it: `checker.account` does that.
+witness contradicts (`checker.cross_check`).  That M is not accused does not acquit it: `checker.time_account` does that.
 
-Clock errors: a window begins at `Availability.settled`.  M *may have converged* while possibly current states of its
+Clock errors: a window begins at `ClusterState.settled`.  M *may have converged* while possibly current states of its
 members (`Spell`) make it so.  A stretch without a leader is a part of the window in which it never may have, so no
 error makes it longer, and an op that has nothing to do with M proves nothing.  A report may tell of a time that is over
 when it is sorted in, and may even have ended a window before the op that closed it.  So stretches are judged two
@@ -47,14 +47,14 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final, NamedTuple
 
-from onethrone.checker.account import FAILED_STEP_MAX_NS, SPANS_MAX, Account, Suspect, overlaps
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
-from onethrone.checker.servers import FOR_EVER, Servers, Serves, agree
-from onethrone.checker.spells import Spell
-from onethrone.checker.vocabulary import EVERY, RunOp
+from onethrone.checker.intervals import Spell
+from onethrone.checker.results import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
+from onethrone.checker.schema import EVERY, RunOp
+from onethrone.checker.servers import FOR_EVER, Servers, Serves, may_follow
+from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, Suspect, TimeAccount, overlaps
 
 ACTS: Final = ("majority", "everyone")
 
@@ -105,7 +105,7 @@ class Window:
         self.accused = False
         self.failed_steps: list[Excuse] = []
         self.events = -1
-        """`Availability.events` when an `invoke` closed it; it goes on if that step fails."""
+        """`ClusterState.events` when an `invoke` closed it; it goes on if that step fails."""
 
 
 class Leaderless(Suspect):
@@ -133,7 +133,7 @@ class Leaderless(Suspect):
     def contradicted_by_write(self, server: str, invoked: int, acknowledged: int) -> bool:
         leaders = [spell for host in self.hosts for spell in self._spells(host, invoked, acknowledged) if spell.leads]
         own = self._spells(server, invoked, acknowledged)
-        return not any(agree(spell.serves, lead.serves) for spell in own for lead in leaders)
+        return not any(may_follow(spell.serves, lead.serves) for spell in own for lead in leaders)
 
     def _spells(self, host: str, since: int, until: int) -> list[Spell]:
         return [spell for spell in self.spells[host] if spell.since <= until and spell.until >= since]
@@ -148,10 +148,10 @@ class Convergence:
     takes: tuple[type, ...] = EVERY
     states = OF_THE_WORLD
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
-        self.bound_ns = bound_ns(world.run)
-        self.account = Account(world, self.bound_ns)
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
+        self.bound_ns = bound_ns(cluster.run)
+        self.account = TimeAccount(cluster, self.bound_ns)
         self.suspects: list[Leaderless] = []
         self.more = 0
         """Suspects beyond those that are kept."""
@@ -172,72 +172,72 @@ class Convergence:
         """Whether the majority had converged at `_leaders_revision`."""
 
     def feed(self, op: Op) -> None:
-        world = self.world
+        cluster = self.cluster
         self.account.feed(op)
         if self.shown and op.type == "invoke" and op.value.step == "start":
-            self.shown.discard(str(world.conditions.phase))
-        if op.time - (op.time_error or 0) < world.now:
+            self.shown.discard(str(cluster.fault_state.phase))
+        if op.time - (op.time_error or 0) < cluster.now:
             self._look_back(op)
-        if world.before is not None:
+        if cluster.before is not None:
             if self.window is not None and len(self.window.pictures) < VIOLATIONS_MAX:
-                self.window.pictures.append(Picture(op.time, *world.before))
-            world.before = None
+                self.window.pictures.append(Picture(op.time, *cluster.before))
+            cluster.before = None
         if (
             self.window is not None
-            and (op.f != "state" or op is world.joined)
-            and world.overtakes_a_stop(op, self.window.opened)
+            and (op.f != "state" or op is cluster.joined)
+            and cluster.overtakes_a_stop(op, self.window.opened)
         ):
             self._close(op)
             self._majority = None
-        if self._majority is not world.majority:
+        if self._majority is not cluster.majority:
             self._open_or_close(op)
-        if world.now > world.look_after:
-            world.look_after = world.now + SETTLED_NS
-            self._judge_until(world.now - SETTLED_NS)
-        if self.window is not None and (self._leaders_revision != world.leaders_revision or self._converged):
+        if cluster.now > cluster.look_after:
+            cluster.look_after = cluster.now + SETTLED_NS
+            self._judge_until(cluster.now - SETTLED_NS)
+        if self.window is not None and (self._leaders_revision != cluster.leaders_revision or self._converged):
             self._watch(self.window, op)
 
     def _watch(self, window: Window, op: Op) -> None:
         """Notes whether the majority has converged: for the picture of a violation, and for the acts of the end."""
-        world = self.world
-        if self._leaders_revision != world.leaders_revision:
+        cluster = self.cluster
+        if self._leaders_revision != cluster.leaders_revision:
             before, opened = self._converged, self._leaders_revision < 0
-            self._leaders_revision = world.leaders_revision
+            self._leaders_revision = cluster.leaders_revision
             self._converged = self.account.converged
             if self._converged:
-                world.picture_due = FOR_EVER
+                cluster.picture_due = FOR_EVER
             elif before or opened:
                 since = window.without_since if opened else op.latest
-                world.picture_due = since + self.bound_ns
-        conditions = world.conditions
-        if self._converged and conditions.phase in ACTS and not conditions.under_way:
-            whole = len(window.majority) == len(world.voters) and not conditions.possible
-            if whole or conditions.phase == "majority":
-                self.shown.add(str(conditions.phase))
+                cluster.picture_due = since + self.bound_ns
+        fault_state = cluster.fault_state
+        if self._converged and fault_state.phase in ACTS and not fault_state.under_way:
+            whole = len(window.majority) == len(cluster.voters) and not fault_state.possible
+            if whole or fault_state.phase == "majority":
+                self.shown.add(str(fault_state.phase))
 
     def _look_back(self, op: Op) -> None:
         """Takes an op that may have happened before those that are sorted ahead of it."""
-        world, host = self.world, str(op.process)
-        if op.f in ("stored", "recovered") or host not in world.voters:  # no other clock has a part in it
+        cluster, host = self.cluster, str(op.process)
+        if op.f in ("stored", "recovered") or host not in cluster.voters:  # no other clock has a part in it
             return
-        if world.now - op.earliest > SETTLED_NS:
+        if cluster.now - op.earliest > SETTLED_NS:
             self.blurred = op.index
             return
-        if op.f == "state" and op is not world.joined:
+        if op.f == "state" and op is not cluster.joined:
             return
-        earliest = world.earliest(op)
+        earliest = cluster.earliest(op)
         for window in reversed(self.closed):
             if window.closed_heard <= earliest:
                 break
-            if earliest < window.closed and world.interrupts(op, window.majority):
+            if earliest < window.closed and cluster.interrupts(op, window.majority):
                 window.closed, window.closed_op = earliest, op.index
 
     def _open_or_close(self, op: Op) -> None:
-        self._majority = majority = self.world.majority
+        self._majority = majority = self.cluster.majority
         if self.window is not None and self.window.majority != majority:
             self._close(op)
         if self.window is None and majority is not None:
-            start = self.world.settled(op, majority)
+            start = self.cluster.settled(op, majority)
             self.window = self._reopened(op, majority, start) or Window(majority, start, op.index)
             self.windows += not self.window.failed_steps
             self._leaders_revision = -1
@@ -247,9 +247,9 @@ class Convergence:
         if op.type != "fail" or not self.closed:
             return None
         window = self.closed[-1]
-        if window.majority != majority or window.events != self.world.events:
+        if window.majority != majority or window.events != self.cluster.events:
             return None
-        if self.world.now - window.closed > FAILED_STEP_MAX_NS or len(window.failed_steps) >= SPANS_MAX:
+        if self.cluster.now - window.closed > FAILED_STEP_MAX_NS or len(window.failed_steps) >= SPANS_MAX:
             return None
         window.failed_steps.append(Excuse(window.closed, start, False))
         window.closed = window.closed_heard = FOR_EVER
@@ -257,14 +257,14 @@ class Convergence:
 
     def _close(self, op: Op | None) -> None:
         """`op`: the one that closes the window; None if the history ends."""
-        world, window = self.world, self.window
+        cluster, window = self.cluster, self.window
         assert window is not None
-        window.closed, window.closed_op = (world.end, None) if op is None else (op.earliest, op.index)
-        window.closed_heard = world.now
-        window.events = world.events if op is not None and op.type == "invoke" else -1
+        window.closed, window.closed_op = (cluster.end, None) if op is None else (op.earliest, op.index)
+        window.closed_heard = cluster.now
+        window.events = cluster.events if op is not None and op.type == "invoke" else -1
         self.closed.append(window)
         self.window = None
-        self.world.picture_due = FOR_EVER
+        self.cluster.picture_due = FOR_EVER
         if len(self.closed) > WINDOWS_MAX:
             self._conclude(self.closed.popleft())
 
@@ -275,11 +275,11 @@ class Convergence:
         if self.window is not None:
             self._account(self.window, time)
         waiting = [*self.closed, *([self.window] if self.window is not None else [])]
-        self.world.spells.forget(min([time, *(window.without_since for window in waiting)]))
+        self.cluster.spells.forget(min([time, *(window.without_since for window in waiting)]))
 
     def _account(self, window: Window, until: int) -> None:
         """Judges the stretches without a leader that ended before this time, in ns."""
-        spells = self.world.spells
+        spells = self.cluster.spells
         window.without_since = max(window.without_since, spells.lost_until)
         for began, began_op, ended, ended_op in spells.may_have_converged(window.majority, window.without_since, until):
             window.ever = True
@@ -302,12 +302,12 @@ class Convergence:
 
     def _judge(self, window: Window, now: int, op_index: int | None, ended: str) -> None:
         """Keeps the stretch without a leader that lasted until `now`, if it is longer than the bound."""
-        world = self.world
-        until = min(now, world.knowledge_ends)
+        cluster = self.cluster
+        until = min(now, cluster.knowledge_ends)
         if until - window.without_since <= self.longest_ns:
             return
         suspect = Leaderless(window, until)
-        waited_ns = max((wait.waited_ns for wait in suspect.waits(world, self.bound_ns)), default=0)
+        waited_ns = max((wait.waited_ns for wait in suspect.waits(cluster, self.bound_ns)), default=0)
         if waited_ns <= self.bound_ns:
             self.longest_ns = max(self.longest_ns, waited_ns)
             return
@@ -315,13 +315,13 @@ class Convergence:
         if len(self.suspects) >= SPANS_MAX:
             self.more += 1
             return
-        members = sorted(window.majority, key=world.run.sid)
+        members = sorted(window.majority, key=cluster.run.sid)
         servers, suspect.faults = self._picture(window)
         suspect.ended, suspect.why = ended if until == now else ENDED, _why(servers, members, suspect.faults)
         suspect.ops = [window.without_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
         suspect.ops += [] if op_index is None else [op_index]
-        if world.run.complete_reports is False:
-            suspect.spells = {host: list(world.spells.kept[host]) for host in members}
+        if cluster.run.complete_reports is False:
+            suspect.spells = {host: list(cluster.spells.kept[host]) for host in members}
         self.suspects.append(suspect)
 
     def _picture(self, window: Window) -> tuple[Servers, list[dict[str, Any]]]:
@@ -329,15 +329,15 @@ class Convergence:
         taken = [p for p in window.pictures if window.without_since < p.time]
         for picture in taken[:1] or window.pictures[-1:]:
             return picture.servers, picture.faults
-        return self.world.picture(), self.world.faults_now()
+        return self.cluster.picture(), self.cluster.faults_now()
 
     @property
     def violations(self) -> Violations:
         """As far as the ops that are judged so far show them."""
         violations = Violations(self.name)
         for suspect in self.suspects:
-            members = sorted(suspect.hosts, key=self.world.run.sid)
-            for wait in suspect.waits(self.world, self.bound_ns):
+            members = sorted(suspect.hosts, key=self.cluster.run.sid)
+            for wait in suspect.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
                     ended = suspect.ended if wait.until == suspect.until else "and longer"
                     message = (
@@ -359,13 +359,13 @@ class Convergence:
             self._close(None)
         while self.closed:
             self._conclude(self.closed.popleft())
-        self.account.close(self.world.now)
+        self.account.close(self.cluster.now)
         return self.suspects
 
     def finish(self) -> Result:
         self.close()
         violations, account = self.violations, self.account
-        waits = [wait.waited_ns for suspect in self.suspects for wait in suspect.waits(self.world, self.bound_ns)]
+        waits = [wait.waited_ns for suspect in self.suspects for wait in suspect.waits(self.cluster, self.bound_ns)]
         stats = {
             "bound_s": seconds(self.bound_ns),
             "windows": self.windows,
@@ -390,14 +390,16 @@ class Convergence:
 
     def _doubts(self) -> list[Reason]:
         """Why the long stretches that no violation covers are not acquitted either."""
-        world, bound_ns, stretches = self.world, self.bound_ns, self.account.stretches
-        cleared = [s for s in self.suspects if all(wait.overdue_at is None for wait in s.waits(world, bound_ns))]
-        reasons = [s.contradiction(world, f"by their reports, {_named(s.hosts)} had no common leader") for s in cleared]
+        cluster, bound_ns, stretches = self.cluster, self.bound_ns, self.account.stretches
+        cleared = [s for s in self.suspects if all(wait.overdue_at is None for wait in s.waits(cluster, bound_ns))]
+        reasons = [
+            s.contradiction(cluster, f"by their reports, {_named(s.hosts)} had no common leader") for s in cleared
+        ]
         suspected = [
             (suspect.since, suspect.until) for suspect in self.suspects if suspect.witness or suspect not in cleared
         ]
         reasons += [
-            stretch.doubt(world, bound_ns, f"{_named(stretch.hosts)} had no common leader")
+            stretch.doubt(cluster, bound_ns, f"{_named(stretch.hosts)} had no common leader")
             for stretch in stretches
             if not overlaps(stretch, suspected)
         ]

@@ -31,10 +31,10 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import Reason, Result, Violations
-from onethrone.checker.vocabulary import ValueProblem
+from onethrone.checker.results import Reason, Result, Violations
+from onethrone.checker.schema import InvalidValue
 
 UNTRIED, TRIED, FAILED, ABORTED, READ, ACKNOWLEDGED = range(6)
 """What is known of a value; from ABORTED on it is committed.  ABORTED: it was read, and its create failed.  READ: it
@@ -151,10 +151,10 @@ class FinalRead:
 class Durability:
     name = "durability"
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
         self.violations = Violations(self.name)
-        self.servers: frozenset[str | None] = frozenset({*world.run.ensemble, None})
+        self.servers: frozenset[str | None] = frozenset({*cluster.run.ensemble, None})
         """What the `server` of an op may be."""
         self.values = Values()
         self.acknowledged = 0
@@ -232,14 +232,14 @@ class Durability:
         """Takes an op of a client, unless its `f` is not ours.  Raises ValueProblem with the index of the op."""
         try:
             if op.server not in self.servers:
-                raise ValueProblem(f'"server" has to be a host of the run\'s ensemble, not {op.server!r}')
+                raise InvalidValue(f'"server" has to be a host of the run\'s ensemble, not {op.server!r}')
             if op.f == "create":
                 self._create(op)
             elif op.f == "read" and op.type == "ok":
                 self._read(op)
             elif op.f == "read-all":
                 self._read_all(op, phase)
-        except ValueProblem as problem:
+        except InvalidValue as problem:
             problem.index = op.index
             raise
         return op.f in ("create", "read", "read-all")
@@ -247,12 +247,12 @@ class Durability:
     def _create(self, op: Op) -> None:
         value = op.value
         if type(value) is not int or value < 0:
-            raise ValueProblem(f"the value of 'create' has to be a number from 0 on, not {value!r}")
+            raise InvalidValue(f"the value of 'create' has to be a number from 0 on, not {value!r}")
         page, at = self.values.page(value), value & _IN_PAGE
         known = page[at]
         if op.type == "invoke":
             if known != UNTRIED:
-                raise ValueProblem(
+                raise InvalidValue(
                     f"'create' of {value} was invoked or answered before; "
                     "a value is created once, and its invoke comes first"
                 )
@@ -282,10 +282,10 @@ class Durability:
         """The answer to a read of one key."""
         value = op.value
         if value.__class__ is not list or len(value) != 2 or value[0].__class__ is not int or value[0] < 0:
-            raise ValueProblem(f"the value of 'read' has to be [key, result], not {value!r}")
+            raise InvalidValue(f"the value of 'read' has to be [key, result], not {value!r}")
         key, result = value
         if result is not None and result.__class__ is not int:
-            raise ValueProblem(f"the result of 'read' has to be a number or null, not {result!r}")
+            raise InvalidValue(f"the result of 'read' has to be a number or null, not {result!r}")
         self.reads += 1
         if result is None:
             return
@@ -311,8 +311,8 @@ class Durability:
         if op.type != "ok":
             return
         ranges = ranges_of(op.value)
-        if op.server not in self.world.run.ensemble:
-            raise ValueProblem(f"'read-all' needs \"server\", a host of the run's ensemble, not {op.server!r}")
+        if op.server not in self.cluster.run.ensemble:
+            raise InvalidValue(f"'read-all' needs \"server\", a host of the run's ensemble, not {op.server!r}")
         self.reads += 1
         count, named = self.values.untried_inside(ranges)
         if count:
@@ -374,7 +374,7 @@ class Durability:
         if not self.final_reads:
             reasons.append(Reason("no-final-read", "there is no final read (a read-all in phase everyone or end)"))
         else:
-            unread = [host for host in self.world.voters if host not in self.final_reads]
+            unread = [host for host in self.cluster.voters if host not in self.final_reads]
             if unread:
                 reasons.append(Reason("no-final-read", f"no final read of {', '.join(unread)}", tuple(unread)))
         for read in self.lacking:
@@ -389,7 +389,7 @@ class Durability:
                 message,
                 ops,
                 [str(read.op.server)],
-                self.world.faults_now(),
+                self.cluster.faults_now(),
                 read.op.time,
                 lost=read.missing,
                 acknowledged=self.acknowledged,
@@ -397,9 +397,9 @@ class Durability:
         for op, count, named in self.phantoms:
             words = f"{spell(named)}{', ...' if count > len(named) else ''}"
             failed = [value for value in named if self.values[value] == FAILED]
-            if self.world.lines_missing and failed:
+            if self.cluster.lines_missing and failed:
                 self._aborted(op, failed)  # of its create only the answer is there, and that came later
-            elif self.world.lines_missing:
+            elif self.cluster.lines_missing:
                 message = f"op {op.index} returned {words}, whose creates may be in the missing lines"
                 reasons.append(Reason("lines-missing", message))
             else:
@@ -417,7 +417,7 @@ class Durability:
 def _check_answer(value: int, known: int, contradict: tuple[int, ...], before: str, now: str) -> None:
     """Raises ValueProblem for a create with two outcomes: the record is wrong, and no server is to blame."""
     if known in contradict:
-        raise ValueProblem(f"'create' of {value} ended as {before!r} before, and now as {now!r}; it has one outcome")
+        raise InvalidValue(f"'create' of {value} ended as {before!r} before, and now as {now!r}; it has one outcome")
 
 
 def ranges_of(value: Any) -> Ranges:
@@ -425,11 +425,11 @@ def ranges_of(value: Any) -> Ranges:
     try:
         ranges = msgspec.convert(value, Ranges)
     except msgspec.ValidationError as error:
-        raise ValueProblem(f"the value of 'read-all' has to be [[first, last], ...]: {error}") from None
+        raise InvalidValue(f"the value of 'read-all' has to be [[first, last], ...]: {error}") from None
     before = -1
     for first, last in ranges:
         if first <= before or last < first:
-            raise ValueProblem(f"the value of 'read-all': the range [{first}, {last}] does not rise")
+            raise InvalidValue(f"the value of 'read-all': the range [{first}, {last}] does not rise")
         before = last
     return ranges
 

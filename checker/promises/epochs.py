@@ -18,10 +18,10 @@ Memory: four numbers a server.
 
 from __future__ import annotations
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import EVERY_STATE, Reason, Result, Violations
-from onethrone.checker.vocabulary import OnDisk, Started, State
+from onethrone.checker.results import EVERY_STATE, Reason, Result, Violations
+from onethrone.checker.schema import OnDisk, Started, State
 
 NONE_YET = -(1 << 62)
 
@@ -39,8 +39,8 @@ class Epochs:
     takes: tuple[type, ...] = (State, Started, OnDisk)
     states = EVERY_STATE
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
         self.violations = Violations(self.name)
         self.last: dict[Process, Reported] = {}
         self.on_disk: dict[Process, Op] = {}
@@ -81,7 +81,7 @@ class Epochs:
                     message,
                     [op.index],
                     [str(host)],
-                    self.world.faults_now(),
+                    self.cluster.faults_now(),
                     op.time,
                     current_epoch=current,
                     accepted_epoch=accepted,
@@ -102,7 +102,7 @@ class Epochs:
             message,
             [at, op.index],
             [str(host)],
-            self.world.faults_now(),
+            self.cluster.faults_now(),
             op.time,
             previous_epoch=highest,
             epoch=epoch,

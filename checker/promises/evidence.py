@@ -32,12 +32,12 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
 from onethrone.checker.promises.leadership import Leadership, Leaderships
+from onethrone.checker.results import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
+from onethrone.checker.schema import CastVote, Started, State, Stopped
 from onethrone.checker.servers import FOR_EVER
-from onethrone.checker.vocabulary import CastVote, Started, State, Stopped
 
 NEEDED = {"votes": "votes", "epoch_acks": "epoch acks", "newleader_acks": "NEWLEADER acks"}
 
@@ -74,8 +74,8 @@ class Evidence:
     takes: tuple[type, ...] = (State, Started, Stopped)
     states = OF_LEADERS
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
         self.violations = Violations(self.name)
         self.leaderships = Leaderships(_ShowingLeadership)
         self.judged = 0
@@ -102,7 +102,7 @@ class Evidence:
         if votes is not None and not (leadership.elected_before and leadership.established is not None):
             leadership.elected_before = leadership.established is None
             if isinstance(votes, dict):
-                sid = self.world.run.sid(str(host))
+                sid = self.cluster.run.sid(str(host))
                 votes = [voter for voter, vote in votes.items() if _is_for(vote, sid, state)]
             self._show(op, leadership, "votes", votes)
         if proof.epoch_acks is not None:
@@ -113,14 +113,14 @@ class Evidence:
     def _show(self, op: Op, leadership: _ShowingLeadership, kind: str, sids: Collection[int]) -> None:
         if kind in leadership.proven:
             return
-        quorums, shown = self.world.quorums, leadership.shown.get(kind)
-        if quorums.of(sids if shown is None else shown.sids.union(sids)):
+        quorums, shown = self.cluster.quorums, leadership.shown.get(kind)
+        if quorums.is_quorum(sids if shown is None else shown.sids.union(sids)):
             leadership.proven.add(kind)
             return
         if shown is None:
-            shown = leadership.shown[kind] = EvidenceShown(op, self.world.faults_now())
+            shown = leadership.shown[kind] = EvidenceShown(op, self.cluster.faults_now())
         if new := set(sids) - shown.sids:
-            shown.last, shown.time, shown.faults = op.index, op.time, self.world.faults_now()
+            shown.last, shown.time, shown.faults = op.index, op.time, self.cluster.faults_now()
             room = STRANGERS_MAX - len(shown.sids - quorums.voters)
             shown.sids.update(new & quorums.voters, sorted(new - quorums.voters)[:room])
 
@@ -148,11 +148,17 @@ class Evidence:
             words = " and ".join(NEEDED[kind] for kind in missing)
             message = f"{host} was established in epoch {op.value.epoch} (op {op.index}) and never showed its {words}"
             self.violations.add(
-                "no-evidence", message, [op.index], [str(host)], self.world.faults_now(), op.time, epoch=op.value.epoch
+                "no-evidence",
+                message,
+                [op.index],
+                [str(host)],
+                self.cluster.faults_now(),
+                op.time,
+                epoch=op.value.epoch,
             )
 
     def _too_few(self, host: Process, of_epoch: int | None, words: str, shown: EvidenceShown) -> None:
-        quorums = self.world.quorums
+        quorums = self.cluster.quorums
         voters = sorted(quorums.voters & shown.sids)
         others = sorted(shown.sids - quorums.voters)
         beside = f" (beside {others}, who are not voters)" if others else ""
@@ -176,13 +182,13 @@ class Evidence:
     def _had_no_time(self, leadership: _ShowingLeadership, kind: str, ended: Op | None) -> bool:
         """Whether this evidence may be in a report that nobody has, or that the server did not live to write."""
         if ended is None:
-            ends = self.world.knowledge_ends
-            return leadership.claims[kind].latest > (ends if ends != FOR_EVER else self.world.now - FRESH_NS)
+            ends = self.cluster.knowledge_ends
+            return leadership.claims[kind].latest > (ends if ends != FOR_EVER else self.cluster.now - FRESH_NS)
         if ended.f != "stopped" or ended.value.how not in ("signal", "power") or kind in leadership.shown:
             return False
         host, ran_until = str(ended.process), ended.earliest
-        if ("paused", host) in self.world.possible:
-            ran_until = min(ran_until, self.world.conditions.paused_at[host])
+        if ("paused", host) in self.cluster.possible:
+            ran_until = min(ran_until, self.cluster.fault_state.paused_at[host])
         return leadership.claims[kind].latest > ran_until - FRESH_NS
 
     def finish(self) -> Result:

@@ -14,7 +14,7 @@ leads nobody.  An ack whose epoch or zxid is unknown is not held against the lea
 prove nothing here; `evidence` judges them.
 
 One report is judged by itself, so no clock error matters.  Where it does not say that its leader is established, the
-violation names the report that does, and of the servers the leader alone: `checker.vacuity` withdraws it where events
+violation names the report that does, and of the servers the leader alone: `checker.inconclusive` withdraws it where events
 of that host are missing, since the two may be of two leaderships.
 
 Memory: one entry for each leader and epoch, and the first hundred reports of each leadership under way that are worse
@@ -25,11 +25,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
 from onethrone.checker.promises.leadership import Leadership, Leaderships
-from onethrone.checker.vocabulary import Proof, Started, State, Stopped
+from onethrone.checker.results import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
+from onethrone.checker.schema import Proof, Started, State, Stopped
 
 
 class _ComparedLeadership(Leadership):
@@ -46,8 +46,8 @@ class LeaderHistory:
     takes: tuple[type, ...] = (State, Started, Stopped)
     states = OF_LEADERS
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
         self.violations = Violations(self.name)
         self.leaderships = Leaderships(_ComparedLeadership)
         self.judged: set[tuple[str, int | None]] = set()
@@ -81,11 +81,11 @@ class LeaderHistory:
         host = str(op.process)
         leadership.compared = True
         ahead = {sid: pair for sid, ack in acks.items() if (pair := _pair(ack)) is not None and pair > own}
-        if not ahead or not self.world.quorums.of(acks):  # too few acks are for `evidence`
+        if not ahead or not self.cluster.quorums.is_quorum(acks):  # too few acks are for `evidence`
             return
-        if self.world.quorums.of(acks.keys() - ahead.keys() | {self.world.run.sid(host)}):
+        if self.cluster.quorums.is_quorum(acks.keys() - ahead.keys() | {self.cluster.run.sid(host)}):
             return
-        better = {self.world.run.host(sid): ahead[sid] for sid in sorted(ahead)}
+        better = {self.cluster.run.host(sid): ahead[sid] for sid in sorted(ahead)}
         names = ", ".join(f"{name} ({epoch}, 0x{zxid:x})" for name, (epoch, zxid) in better.items())
         epoch = f" epoch {leadership.epoch}" if leadership.epoch is not None else ""
         message = (
@@ -93,7 +93,7 @@ class LeaderHistory:
             f"least as good as a quorum's: better are {names} (op {op.index})"
         )
         if leadership.established is not None or len(leadership.worse) < VIOLATIONS_MAX:
-            leadership.worse.append((message, op, list(better), self.world.faults_now()))
+            leadership.worse.append((message, op, list(better), self.cluster.faults_now()))
 
     def finish(self) -> Result:
         reasons = []

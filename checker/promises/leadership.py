@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Generic, TypeVar
 
 from onethrone.checker.history import Op, Process
-from onethrone.checker.vocabulary import State
+from onethrone.checker.schema import State
 
 
 class Leadership:

@@ -4,7 +4,7 @@ Nothing is promised to an ensemble in which a majority is connected only in part
 ZooKeeper's protocol may elect there or may go round for ever.  How the ensemble fares is worth knowing, so it is
 measured.
 
-A *partial window* is the time in which no majority has to have a leader (`Availability.majority` is None), and yet some
+A *partial window* is the time in which no majority has to have a leader (`ClusterState.majority` is None), and yet some
 fit voters that reach each other, directly or through each other, over links that surely work both ways and are not
 degraded, hold a quorum.  It is *empty* while no established leader has a quorum of voters that follow it in broadcast.
 
@@ -16,10 +16,10 @@ Memory: one window.
 
 from __future__ import annotations
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import OF_THE_WORLD, Result, seconds
-from onethrone.checker.vocabulary import EVERY
+from onethrone.checker.results import OF_THE_WORLD, Result, seconds
+from onethrone.checker.schema import EVERY
 
 
 class PartialConnectivity:
@@ -27,8 +27,8 @@ class PartialConnectivity:
     takes: tuple[type, ...] = EVERY
     states = OF_THE_WORLD
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
         self.since: int | None = None
         self.empty_since: int | None = None
         self._has_leader = False
@@ -39,15 +39,15 @@ class PartialConnectivity:
         self.longest_empty_ns = 0
 
     def feed(self, op: Op) -> None:
-        if not self.world.situation.partly_connected:
+        if not self.cluster.situation.partly_connected:
             if self.since is not None:
                 self._close(op.time)
             return
         if self.since is None:
             self.since = op.time
             self.windows += 1
-        if self._leaders_revision != self.world.leaders_revision:
-            self._leaders_revision = self.world.leaders_revision
+        if self._leaders_revision != self.cluster.leaders_revision:
+            self._leaders_revision = self.cluster.leaders_revision
             self._has_leader = self._look_for_leader()
         if self._has_leader:
             self._fill(op.time)
@@ -55,10 +55,12 @@ class PartialConnectivity:
             self.empty_since = op.time
 
     def _look_for_leader(self) -> bool:
-        world = self.world
+        cluster = self.cluster
         return any(
-            world.quorums.of(world.sids([voter for voter in world.voters if world.follows(voter, leader)]))
-            for leader in world.leading
+            cluster.quorums.is_quorum(
+                cluster.sids([voter for voter in cluster.voters if cluster.follows(voter, leader)])
+            )
+            for leader in cluster.leading
         )
 
     def _fill(self, now: int) -> None:
@@ -75,7 +77,7 @@ class PartialConnectivity:
         self._fill(now)
 
     def finish(self) -> Result:
-        self._close(self.world.now)
+        self._close(self.cluster.now)
         stats = {
             "windows": self.windows,
             "total_s": seconds(self.total_ns),

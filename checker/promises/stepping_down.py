@@ -7,7 +7,7 @@ leader that does not hear the follower's answers gives it up.
 
 The clock of the promise runs while the leader is fit: a paused leader cannot step down, and our clock must not measure
 one whose own is slow.  It starts again when the leader resumes, since the leader first has to read what had arrived.
-Excuses and second witnesses count as they do for `convergence` (`checker.account`).  The promise is tested by a loss
+Excuses and second witnesses count as they do for `convergence` (`checker.time_account`).  The promise is tested by a loss
 that lasts until the leader steps down, or until the bound.
 
 The bound is the run's `bounds.stepping_down_s`.  In a history that does not state it (version 0.1) it is
@@ -18,7 +18,7 @@ A leader gives a follower up `sync_limit` ticks after its last packet, or `init_
 still being synchronized (LearnerHandler's read timeout).  The ticks are whole, and Leader.lead counts the synced
 followers once a tick, hence two more.  The last second is for a busy host.
 
-Clock errors: the loss counts from `Availability.settled`, and ends at the earliest instant that the op allows in which
+Clock errors: the loss counts from `ClusterState.settled`, and ends at the earliest instant that the op allows in which
 the leader no longer leads without a quorum.  A report that is sorted behind that op may still have come first:
 
     n1 cut off at 1.0 s     healed at 4.0 s     n1 LOOKING at 4.2 s, error 2 s      n1 surely led alone until 2.2 s
@@ -28,12 +28,12 @@ Memory: one entry a host, and the losses that seem longer than the bound.
 
 from __future__ import annotations
 
-from onethrone.checker.account import FAILED_STEP_MAX_NS, SPANS_MAX, Stretch, Suspect
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds
-from onethrone.checker.vocabulary import EVERY, RunOp
+from onethrone.checker.results import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds
+from onethrone.checker.schema import EVERY, RunOp
+from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, Stretch, Suspect
 
 
 def bound_ns(run: RunOp) -> int:
@@ -47,22 +47,22 @@ def bound_ns(run: RunOp) -> int:
 class Loss(Suspect):
     """The time in which one leader leads without a quorum."""
 
-    def __init__(self, world: Availability, host: str, op: Op) -> None:
-        super().__init__(frozenset([host]), world.settled(op, (host,)), world.knowledge_ends, [])
-        state = world.states[host]
+    def __init__(self, cluster: ClusterState, host: str, op: Op) -> None:
+        super().__init__(frozenset([host]), cluster.settled(op, (host,)), cluster.knowledge_ends, [])
+        state = cluster.states[host]
         self.host = host
         self.epoch = state.epoch if state is not None else None
         self.op = op.index
         """The index of the op that took the quorum."""
-        self.state_op = world.state_ops[host]
+        self.state_op = cluster.state_ops[host]
         """The index of the report that it leads."""
-        self.faults = world.faults_now()
+        self.faults = cluster.faults_now()
         self.until_ops: list[int] = []
         """The index of the op that ended it, if one did."""
-        self.stretch = Stretch(self.hosts, world.now)
+        self.stretch = Stretch(self.hosts, cluster.now)
         """The same time without regard to the clocks' errors."""
         self.interrupted = (-1, -1)
-        """`Availability.events` and the leader's last report when an `invoke` ended it: that step may fail."""
+        """`ClusterState.events` and the leader's last report when an `invoke` ended it: that step may fail."""
 
     def contradicted_by_status(self, answer: Op) -> bool:
         return bool(answer.value["role"] != "LEADING")
@@ -78,9 +78,9 @@ class SteppingDown:
     takes: tuple[type, ...] = EVERY
     states = OF_THE_WORLD
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
-        self.bound_ns = bound_ns(world.run)
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
+        self.bound_ns = bound_ns(cluster.run)
         self.too_long: list[Loss] = []
         self.more = 0
         self.lost: dict[str, Loss] = {}
@@ -95,51 +95,51 @@ class SteppingDown:
         self._long_in_doubt: list[Stretch] = []
 
     def feed(self, op: Op) -> None:
-        world = self.world
+        cluster = self.cluster
         if self.too_long:
             self._look_back(op)
         if self.lost or self._in_doubt:
             self._look(op)
             return
-        for host in world.leading:
-            if (world.majority is None or host not in world.majority) and not world.may_have_quorum(host):
+        for host in cluster.leading:
+            if (cluster.majority is None or host not in cluster.majority) and not cluster.may_have_quorum(host):
                 self._look(op)
                 return
 
     def _look(self, op: Op) -> None:
         """Begins and ends the losses."""
-        world = self.world
-        shutting_down = world.conditions.phase == "end" and world.situation.crashed != 0  # that tests nothing
-        alone = [host for host in world.leading if not (shutting_down or world.may_have_quorum(host))]
-        lost = [host for host in alone if world.fit(host)]
+        cluster = self.cluster
+        shutting_down = cluster.fault_state.phase == "end" and cluster.situation.crashed != 0  # that tests nothing
+        alone = [host for host in cluster.leading if not (shutting_down or cluster.may_have_quorum(host))]
+        lost = [host for host in alone if cluster.fit(host)]
         for host in list(self.lost):
-            if host not in lost or world.overtakes_a_stop(op, self.lost[host].since):
+            if host not in lost or cluster.overtakes_a_stop(op, self.lost[host].since):
                 self._end(self.lost.pop(host), op)
         for host in lost:
             if host not in self.lost:
-                self.lost[host] = self._resumed(op, host) or Loss(world, host, op)
+                self.lost[host] = self._resumed(op, host) or Loss(cluster, host, op)
                 self.losses += not self.lost[host].failed_steps
         if self._in_doubt or len(lost) < len(alone):
-            hit = world.effects.hosts_down(world.effects.unfit(world.conditions.verified))
-            self._time_doubts([host for host in alone if host not in lost and host not in hit], world.now)
+            hit = cluster.effects.hosts_down(cluster.effects.unfit(cluster.fault_state.verified))
+            self._time_doubts([host for host in alone if host not in lost and host not in hit], cluster.now)
 
     def _end(self, loss: Loss, op: Op) -> None:
-        world, host = self.world, loss.host
+        cluster, host = self.cluster, loss.host
         self.answered += op.process == host and op.f == "state"
-        loss.interrupted = (world.events, world.state_ops[host]) if op.type == "invoke" else (-1, -1)
+        loss.interrupted = (cluster.events, cluster.state_ops[host]) if op.type == "invoke" else (-1, -1)
         self._ended[host] = loss
-        self._judge(loss, op.earliest, [op.index], world.now)
+        self._judge(loss, op.earliest, [op.index], cluster.now)
 
     def _resumed(self, op: Op, host: str) -> Loss | None:
         """The leader's last loss, if only steps of the nemesis that failed have interrupted it."""
-        world, loss = self.world, self._ended.pop(host, None)
-        if loss is None or op.type != "fail" or loss.interrupted != (world.events, world.state_ops[host]):
+        cluster, loss = self.cluster, self._ended.pop(host, None)
+        if loss is None or op.type != "fail" or loss.interrupted != (cluster.events, cluster.state_ops[host]):
             return None
-        if world.now - loss.until > FAILED_STEP_MAX_NS or len(loss.failed_steps) >= SPANS_MAX:
+        if cluster.now - loss.until > FAILED_STEP_MAX_NS or len(loss.failed_steps) >= SPANS_MAX:
             return None
-        loss.failed_steps.append(Excuse(loss.until, world.settled(op, (host,)), False))
-        loss.stretch.pending.append(Excuse(loss.stretch.until, world.now, False))
-        loss.until = world.knowledge_ends
+        loss.failed_steps.append(Excuse(loss.until, cluster.settled(op, (host,)), False))
+        loss.stretch.pending.append(Excuse(loss.stretch.until, cluster.now, False))
+        loss.until = cluster.knowledge_ends
         self.too_long = [other for other in self.too_long if other is not loss]
         return loss
 
@@ -163,16 +163,16 @@ class SteppingDown:
             self.more += 1
 
     def _waited_ns(self, loss: Loss) -> int:
-        return max((wait.waited_ns for wait in loss.waits(self.world, self.bound_ns)), default=0)
+        return max((wait.waited_ns for wait in loss.waits(self.cluster, self.bound_ns)), default=0)
 
     def _look_back(self, op: Op) -> None:
         """Shortens the losses that `op` may have ended, though it is sorted behind their end."""
-        earliest = self.world.earliest(op)
+        earliest = self.cluster.earliest(op)
         for loss in reversed(self.too_long):
             if loss.stretch.until <= earliest:
                 break
             steps_down = op.process == loss.host and op.f == "state" and not op.value.established
-            if earliest < loss.until and (steps_down or self.world.interrupts(op, (loss.host,))):
+            if earliest < loss.until and (steps_down or self.cluster.interrupts(op, (loss.host,))):
                 loss.until, loss.until_ops = earliest, [op.index]
 
     @property
@@ -180,7 +180,7 @@ class SteppingDown:
         """As far as the ops so far show them."""
         violations = Violations(self.name)
         for loss in self.too_long:
-            for wait in loss.waits(self.world, self.bound_ns):
+            for wait in loss.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
                     message = (
                         f"{loss.host} led epoch {loss.epoch} without a quorum for {seconds(wait.until - wait.since)} s "
@@ -197,8 +197,8 @@ class SteppingDown:
     def close(self) -> list[Loss]:
         """Judges what is left, since the history is at its end.  Returns the suspects, for the witnesses."""
         for host in list(self.lost):
-            self._judge(self.lost.pop(host), self.world.end, [], self.world.now)
-        self._time_doubts([], self.world.now)
+            self._judge(self.lost.pop(host), self.cluster.end, [], self.cluster.now)
+        self._time_doubts([], self.cluster.now)
         return [loss for loss in self.too_long if self._waited_ns(loss) > self.bound_ns]
 
     def finish(self) -> Result:
@@ -215,14 +215,16 @@ class SteppingDown:
 
     def _doubts(self) -> list[Reason]:
         """Why the long losses that are no violation are not acquitted either."""
-        world, what = self.world, "{} led without a quorum"
+        cluster, what = self.cluster, "{} led without a quorum"
         reasons = [
-            loss.contradiction(world, "by its reports, " + what.format(loss.host))
-            or loss.stretch.doubt(world, self.bound_ns, what.format(loss.host))
+            loss.contradiction(cluster, "by its reports, " + what.format(loss.host))
+            or loss.stretch.doubt(cluster, self.bound_ns, what.format(loss.host))
             for loss in self.too_long
             if self._waited_ns(loss) <= self.bound_ns
         ]
-        reasons += [stretch.doubt(world, self.bound_ns, what.format(*stretch.hosts)) for stretch in self._long_in_doubt]
+        reasons += [
+            stretch.doubt(cluster, self.bound_ns, what.format(*stretch.hosts)) for stretch in self._long_in_doubt
+        ]
         if self.more:
             reasons.insert(0, Reason("too-many", f"only the first {SPANS_MAX} late leaders were judged"))
         return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]

@@ -18,11 +18,11 @@ Only reports of one host are compared, in its own order, so no clock error matte
 
 from __future__ import annotations
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import OF_MEMORY, Result, Violations, unreported
 from onethrone.checker.promises.votes import in_words, keeps
-from onethrone.checker.vocabulary import OnDisk, Started, State, Stopped
+from onethrone.checker.results import OF_MEMORY, Result, Violations, unreported
+from onethrone.checker.schema import OnDisk, Started, State, Stopped
 
 
 class _LastSaid:
@@ -40,8 +40,8 @@ class StoredAsReported:
     takes: tuple[type, ...] = (State, Started, Stopped, OnDisk)
     states = OF_MEMORY
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
         self.violations = Violations(self.name)
         self.said: dict[Process, _LastSaid] = {}
         self.compared = 0
@@ -89,7 +89,7 @@ class StoredAsReported:
             comparable = True
             vote, at = said.granted.value.granted, said.granted.index
             if not keeps(vote, disk.granted):
-                run = self.world.run
+                run = self.cluster.run
                 self._lost(
                     "vote-not-stored",
                     vote.epoch,
@@ -103,7 +103,7 @@ class StoredAsReported:
     def _lost(self, code: str, epoch: int, op: Op, reported: str, at: int, found: str) -> None:
         host = str(op.process)
         message = f"{host} reported {reported} (op {at}), and died with {found} on its disk (op {op.index})"
-        self.violations.add(code, message, [at, op.index], [host], self.world.faults_now(), op.time, epoch=epoch)
+        self.violations.add(code, message, [at, op.index], [host], self.cluster.faults_now(), op.time, epoch=epoch)
 
     def finish(self) -> Result:
         result = self.violations.result({"disks_compared": self.compared})

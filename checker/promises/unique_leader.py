@@ -13,10 +13,10 @@ The order of two hosts' reports does not matter, so no clock error does.  Memory
 
 from __future__ import annotations
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import OF_LEADERS, Result, Violations
-from onethrone.checker.vocabulary import Started, State, Stopped
+from onethrone.checker.results import OF_LEADERS, Result, Violations
+from onethrone.checker.schema import Started, State, Stopped
 
 
 class UniqueLeader:
@@ -24,8 +24,8 @@ class UniqueLeader:
     takes: tuple[type, ...] = (State, Started, Stopped)
     states = OF_LEADERS
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
         self.violations = Violations(self.name)
         self.owners: dict[int, tuple[Process, int]] = {}
         """epoch -> the host that it belongs to, and the op that established it."""
@@ -56,7 +56,9 @@ class UniqueLeader:
         else:
             message = f"{host} was established in epoch {epoch} twice: at op {first[1]}, and again at op {op.index}"
         code, servers = "two-leaders" if first[0] != host else "epoch-reused", [str(first[0]), str(host)]
-        self.violations.add(code, message, [first[1], op.index], servers, self.world.faults_now(), op.time, epoch=epoch)
+        self.violations.add(
+            code, message, [first[1], op.index], servers, self.cluster.faults_now(), op.time, epoch=epoch
+        )
 
     def finish(self) -> Result:
         return self.violations.result({"epochs": len(self.owners), "established": self.established})

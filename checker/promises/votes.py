@@ -24,10 +24,10 @@ server.
 
 from __future__ import annotations
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.base import OF_MEMORY, Result, Violations, unreported
-from onethrone.checker.vocabulary import Granted, OnDisk, RunOp, Started, State
+from onethrone.checker.results import OF_MEMORY, Result, Violations, unreported
+from onethrone.checker.schema import Granted, OnDisk, RunOp, Started, State
 
 
 def keeps(before: Granted, after: Granted) -> bool:
@@ -53,8 +53,8 @@ class Votes:
     takes: tuple[type, ...] = (State, OnDisk, Started)
     states = OF_MEMORY
 
-    def __init__(self, world: Availability) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState) -> None:
+        self.cluster = cluster
         self.violations = Violations(self.name)
         self.said: dict[Process, Op] = {}
         """By server, the last `state` with a vote."""
@@ -85,7 +85,7 @@ class Votes:
             self._lost(other.pop(host), op)
 
     def _lost(self, first: Op, op: Op) -> None:
-        run, host, at = self.world.run, str(op.process), first.index
+        run, host, at = self.cluster.run, str(op.process), first.index
         before, vote = first.value.granted, op.value.granted
         where = ["on its disk, " if type(report.value) is OnDisk else "" for report in (first, op)]
         message = (
@@ -93,7 +93,9 @@ class Votes:
             f"and then {in_words(vote, run)} ({where[1]}op {op.index})"
         )
         code = "double-vote" if _granted_twice(before, vote) else "vote-forgotten"
-        self.violations.add(code, message, [at, op.index], [host], self.world.faults_now(), op.time, epoch=before.epoch)
+        self.violations.add(
+            code, message, [at, op.index], [host], self.cluster.faults_now(), op.time, epoch=before.epoch
+        )
 
     def finish(self) -> Result:
         if not (self.said or self.on_disk):

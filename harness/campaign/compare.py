@@ -24,8 +24,8 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker.names import family
-from onethrone.checker.promises.base import Valid
+from onethrone.checker.catalog import legacy_name
+from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import figures
 from onethrone.harness.campaign.coverage import BINS_A_DECADE, Coverage, Lengths
@@ -140,7 +140,7 @@ class _ReadNight:
         failures: dict[_Identity, list[Group]] = {}
         for group in self.verdict.groups:
             signature = group.failure.signature
-            what = signature.code if by_code else family(signature.promise)
+            what = signature.code if by_code else legacy_name(signature.promise)
             failures.setdefault(_Identity(what, signature.system, signature.bug), []).append(group)
         return failures
 

@@ -1,7 +1,7 @@
 """What a run reached: counted from its history, in one pass.
 
 The model.  A history is read once, in the order of time, beside the checkers' own picture of the ensemble
-(`checker.availability.Availability`).  What is counted:
+(`checker.cluster_state.ClusterState`).  What is counted:
 
 *   `faults`      kind -> the word that it was aimed by -> how often it was verified to be in force;
 *   `refused`     kind -> how often it did not come into force, or nobody knows;
@@ -15,7 +15,7 @@ is behind the highest (0, 1, or 2 and more), and what is left of the links:
     1 leading broadcast, 2 following broadcast, 1 LOOKING -1, 1 down | clean 4+1
 
 *Elections.*  An election is a time in which there was a healthy majority and the group had no leader, by the account of
-time (`checker.account`).  It is put down to the last thing that the nemesis did before it began: "kill" (the fault came
+time (`checker.time_account`).  It is put down to the last thing that the nemesis did before it began: "kill" (the fault came
 into force), "kill over" (it ended), or "start".  Lengths go into bins of a twentieth of a decade, so that a night of
 them is some hundred numbers; what a quantile gives is right within 6 %.
 
@@ -37,11 +37,11 @@ from typing import Annotated, Any
 
 import msgspec
 
-from onethrone.checker.account import Account
-from onethrone.checker.availability import Availability
-from onethrone.checker.conversion import typed
-from onethrone.checker.history import Op, Ordered, read
-from onethrone.checker.vocabulary import RunOp, Started, State, Stopped, ValueProblem
+from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.history import Op, ReorderBuffer, read
+from onethrone.checker.parsing import parse_value
+from onethrone.checker.schema import InvalidValue, RunOp, Started, State, Stopped
+from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.campaign.ranges import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis import storm
@@ -167,7 +167,7 @@ def read_history(path: Path) -> Coverage:
 def of(ops: Iterable[Op]) -> Coverage:
     """Of these ops, in the history's order; values of them are put in place of others.  Raises ValueProblem."""
     reading = _Reading()
-    order = Ordered()
+    order = ReorderBuffer()
     for op in ops:
         if op.process.__class__ is not int:
             order.push(op)
@@ -184,8 +184,8 @@ class _Reading:
     def __init__(self) -> None:
         self.found = Coverage()
         self.run: RunOp | None = None
-        self.world: Availability | None = None
-        self._account: Account
+        self.world: ClusterState | None = None
+        self._account: TimeAccount
         self._asked: dict[str, tuple[list[str], str]] = {}
         """Fault -> the states of its victims when it was asked for, and on which side of it the leader was."""
         self._after = self._verified = "start"
@@ -198,16 +198,16 @@ class _Reading:
     def feed(self, op: Op) -> None:
         raw = op.value
         try:
-            if not typed(op, self.run):
+            if not parse_value(op, self.run):
                 return
-        except ValueProblem:
+        except InvalidValue:
             if self.run is None:
                 raise
             return  # a line that no checker takes: they say so
         if isinstance(op.value, RunOp):
             self.run = op.value
-            self.world = Availability(op.value)
-            self._account = Account(self.world)
+            self.world = ClusterState(op.value)
+            self._account = TimeAccount(self.world)
             return
         world = self.world
         assert world is not None
@@ -256,7 +256,7 @@ class _Reading:
             return "the leader untouched"
         if len(near) == 1:
             return "the leader alone"
-        return f"the leader with {'a' if world.quorums.of(world.sids(near)) else 'no'} quorum"
+        return f"the leader with {'a' if world.quorums.is_quorum(world.sids(near)) else 'no'} quorum"
 
     def _nemesis(self, op: Op, raw: dict[str, Any]) -> None:
         if raw.get("step") == "arm":
@@ -320,7 +320,7 @@ class _Reading:
 
     def _elect(self, op: Op) -> None:
         account = self._account
-        running = account.world.majority is not None and account.state is not None
+        running = account.cluster.majority is not None and account.state is not None
         led = running and account.leaderless_since is None
         if running and not led:
             if self._without is None:

@@ -13,8 +13,8 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
-from onethrone.checker.reported_errors import ReportedError, in_words
+from onethrone.checker.history import JSON_ERRORS
+from onethrone.checker.reported_errors import ReportedError, describe_count
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.coverage import Coverage
@@ -81,7 +81,7 @@ class Complained(msgspec.Struct):
 
     @property
     def words(self) -> str:
-        return in_words(self.count, self.first.signature)
+        return describe_count(self.count, self.first.signature)
 
 
 class Sum(msgspec.Struct):
@@ -227,7 +227,7 @@ def _row(total: Sum, job: Job, counted: Counted, found: outcomes.CountedOutcome,
 def _load(campaign: Path) -> Sum:
     try:
         return msgspec.json.decode(files.read(campaign / SUM), type=Sum)
-    except (OSError, *NO_JSON):
+    except (OSError, *JSON_ERRORS):
         return Sum()
 
 

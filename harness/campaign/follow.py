@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.common import files
 from onethrone.harness.results.explained import Explained
@@ -67,7 +67,7 @@ def printed(folder: Path, out_name: str = "out") -> dict[str, Any]:
     """The JSON object that the child of this folder printed, its result or its error; empty if there is none."""
     try:
         found = json.loads(files.read(folder / out_name, SAID_BYTES_MAX))
-    except (OSError, *NO_JSON):
+    except (OSError, *JSON_ERRORS):
         return {}
     return found if isinstance(found, dict) else {}
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import HistoryError
+from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict, check
-from onethrone.checker.vocabulary import ValueProblem
 from onethrone.harness.campaign import coverage, follow
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.journal import Job, spec_in
@@ -54,7 +54,7 @@ def judge(campaign: Path, folder: Path, how: str, why: str) -> None:
         found.folder = trouble.folder
         try:
             verdict = check(run)
-        except (HistoryError, ValueProblem) as error:
+        except (HistoryError, InvalidValue) as error:
             trouble.why = f"its history cannot be judged: {error}"
             found.judged("unknown")
             found.harness.append(trouble)
@@ -74,7 +74,7 @@ def _count(verdict: Verdict, plan: CampaignPlan, job: Job, how: str, trouble: Tr
     found.summary = verdict.summary
     if not job.bug:
         found.longest = verdict.longest
-    found.complaints = verdict.complaints
+    found.complaints = verdict.reported_errors
     found.seconds, found.ops = verdict.run["length_s"], verdict.run["ops"]
     if verdict.valid is False:
         failure = failure_of(verdict, plan.setting(job.setting), job.bug, job.seed)

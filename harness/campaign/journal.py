@@ -40,7 +40,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 
@@ -158,7 +158,7 @@ def read(folder: Path) -> Iterator[dict[str, Any]]:
                 return
             try:
                 yield _decoder.decode(line)
-            except NO_JSON:
+            except JSON_ERRORS:
                 what = "this line is not an entry of a campaign's journal, which is a JSON object"
                 raise UsageError(what, where=f"{path}:{number}", remedy=REMEDY) from None
 

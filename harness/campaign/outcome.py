@@ -11,10 +11,10 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
-from onethrone.checker.promises.base import Valid
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.reported_errors import ReportedError
-from onethrone.checker.summary import Longest
+from onethrone.checker.results import Valid
+from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.plan import VIOLATION, Setting
@@ -83,7 +83,7 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
     bytes: Amount = 0
     """What is kept of it."""
     coverage: Coverage = msgspec.field(default_factory=Coverage)
-    longest: Longest = Longest()
+    longest: LongestTimes = LongestTimes()
     """Of the runs without a planted bug."""
     marks: dict[str, Amount] = {}
     complaints: list[ReportedError] = []
@@ -138,7 +138,7 @@ def load(folder: Path) -> CountedOutcome | None:
     """None where there is none, or none that can be read."""
     try:
         return msgspec.json.decode(files.read(folder / FILE), type=CountedOutcome)
-    except (OSError, *NO_JSON):
+    except (OSError, *JSON_ERRORS):
         return None
 
 

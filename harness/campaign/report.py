@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.names import CODES
+from onethrone.checker.catalog import CODES
 from onethrone.harness.campaign import coverage, figures, junit
 from onethrone.harness.campaign.coverage import Coverage, Lengths
 from onethrone.harness.campaign.figures import Night

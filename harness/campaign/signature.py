@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
-from onethrone.checker.names import family
+from onethrone.checker.catalog import legacy_name
 
 
 class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -18,7 +18,7 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
 
     promise: str
     code: str = ""
-    """A key of `checker.names.CODES`."""
+    """A key of `checker.catalog.CODES`."""
     system: str = ""
     bug: str = ""
     """The planted one; empty is the correct server."""
@@ -35,5 +35,5 @@ class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def key(self) -> str:
         """The name of the group in a journal."""
-        parts = (family(self.promise), self.code or self.shape, self.system, self.bug)
+        parts = (legacy_name(self.promise), self.code or self.shape, self.system, self.bug)
         return "|".join([*parts, "expected"] if self.expected else parts)

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.summary import Longest
+from onethrone.checker.summary import LongestTimes
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.journal import Job, job_of
@@ -49,7 +49,7 @@ class Counted(msgspec.Struct, omit_defaults=True):
     """Of the runs, those whose servers themselves reported errors."""
     repeat: str = ""
     """Why the run is unknown, if that is because of its hosts.  It counts until its repeat does."""
-    longest: Longest = Longest()
+    longest: LongestTimes = LongestTimes()
 
     @property
     def runs(self) -> int:

@@ -22,9 +22,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from onethrone.checker.names import rank
-from onethrone.checker.promises.base import Valid
-from onethrone.checker.summary import Summary, followed_by
+from onethrone.checker.catalog import rank
+from onethrone.checker.results import Valid
+from onethrone.checker.summary import Summary, append_sentences
 from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, VIOLATION, CampaignPlan
 from onethrone.harness.campaign.tally import DONE, Flown, Group, Tally, number
 from onethrone.harness.common import exit_codes
@@ -88,8 +88,8 @@ def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:
     if failing and not broken:
         words = _two_parts(f"Invalid: servers themselves reported errors in {number(complained, 'run')}", _COUNTED)
     else:
-        words = followed_by(_summary(tally, valid, broken, doubts, groups, expected), errors)
-    words = followed_by(
+        words = append_sentences(_summary(tally, valid, broken, doubts, groups, expected), errors)
+    words = append_sentences(
         words,
         tally.total.longest.sentence,
         f"Repeated because of the hosts: {number(repeated, 'run')}." if repeated else "",

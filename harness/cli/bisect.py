@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from onethrone.checker.names import LIVENESS, SAFETY, current
+from onethrone.checker.catalog import LIVENESS, SAFETY, current_names
 from onethrone.harness import UsageError
 from onethrone.harness.cli import systems
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
@@ -172,7 +172,7 @@ def _asked(
     broken = broken_in(file.with_name("results.json")) or ()
     if not promise and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
-    (promise, *_) = current([promise or broken[0]])
+    (promise, *_) = current_names([promise or broken[0]])
     if promise not in SAFETY + LIVENESS:
         raise UsageError(f"there is no {promise!r}{did_you_mean(promise, SAFETY + LIVENESS)}", where="--promise")
     given_schedule(plan)

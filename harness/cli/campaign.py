@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import plan as plans
@@ -192,7 +192,7 @@ def _result(folder: Path, verdict: CampaignVerdict) -> dict[str, Any]:
     try:
         result = json.loads((folder / "summary.json").read_bytes())
         written = result["going_on"] is False
-    except (OSError, *NO_JSON, KeyError, TypeError):
+    except (OSError, *JSON_ERRORS, KeyError, TypeError):
         written = False
     if not written:  # what is there was written while the campaign went on
         print(f"onethrone: {folder}: the report could not be written; see .report/log there", file=sys.stderr)

@@ -13,8 +13,8 @@ import click
 
 from onethrone.checker.history import HistoryError
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import Result
 from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.results import Result
 from onethrone.checker.summary import label
 from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.cli.options import RunPath
@@ -68,8 +68,8 @@ def render(verdict: Verdict) -> str:
             lines += ["", *_violations(result)]
     if verdict.reasons:
         lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
-    if verdict.complaints:
-        lines += ["", "Reported by the servers themselves, and not judged:", *map(_complaint, verdict.complaints)]
+    if verdict.reported_errors:
+        lines += ["", "Reported by the servers themselves, and not judged:", *map(_complaint, verdict.reported_errors)]
     if verdict.notes:
         lines += ["", "Notes:"] + [f"  - {note}" for note in verdict.notes]
     lines += ["", f"{plural(verdict.run['ops'], 'op')} over {verdict.run['length_s']} s in {verdict.run['history']}"]

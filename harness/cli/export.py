@@ -12,8 +12,8 @@ from typing import IO
 import click
 import msgspec
 
-from onethrone.checker.history import NO_JSON, History, HistoryError, Op, locate, ordered, read, why_no_json
-from onethrone.checker.promises.base import Violation
+from onethrone.checker.history import JSON_ERRORS, History, HistoryError, Op, describe_json_error, locate, ordered, read
+from onethrone.checker.results import Violation
 from onethrone.harness import UsageError
 from onethrone.harness.cli.options import RunPath, Seconds
 from onethrone.harness.common import files
@@ -117,8 +117,8 @@ def _violations(folder: Path) -> list[Violation]:
     except OSError as error:
         _say([f"without what was broken: {folder / 'results.json'}: {error.strerror}"])
         return []
-    except NO_JSON as error:
-        _say([f"without what was broken: {folder / 'results.json'}: {why_no_json(error)}"])
+    except JSON_ERRORS as error:
+        _say([f"without what was broken: {folder / 'results.json'}: {describe_json_error(error)}"])
         return []
     return [broken for result in judged.results.values() for broken in result.violations]
 

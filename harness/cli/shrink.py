@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from onethrone.checker.names import current
+from onethrone.checker.catalog import current_names
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.cli.durations import Duration
@@ -260,7 +260,7 @@ def _on_hosts(
     broken = broken_in((run if run.is_dir() else run.parent) / "results.json") or ()
     if not (promise or broken):
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
-    (wanted, *_) = current([promise or broken[0]])
+    (wanted, *_) = current_names([promise or broken[0]])
     shrunk = shrink_on_hosts(
         plan, schedule, wanted, folder, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, say=say
     )

@@ -5,7 +5,7 @@ A command whose question is not a verdict keeps to the same order: 0 yes, 1 no, 
 
 from __future__ import annotations
 
-from onethrone.checker.promises.base import Valid
+from onethrone.checker.results import Valid
 
 VALID, INVALID, UNKNOWN = 0, 1, 2
 WRONG_INPUT = 254

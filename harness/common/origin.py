@@ -12,15 +12,15 @@ import os
 import secrets
 from pathlib import Path
 
-from onethrone.checker.history import NAMES
+from onethrone.checker.history import FILE_NAMES
 from onethrone.harness.common import files
 
 KEY_BYTES = SEAL_BYTES = 32
 _KEY_VARIABLE = "ONETHRONE_SESSION_KEY"
 
 _SIGNS = (
-    *(("plan.toml", name) for name in (*NAMES, "results.json", "simulated.json", "bisect.json", "tried.jsonl")),
-    *((name, other) for name in NAMES for other in ("SHA256SUMS", "schedule.json", "results.json")),
+    *(("plan.toml", name) for name in (*FILE_NAMES, "results.json", "simulated.json", "bisect.json", "tried.jsonl")),
+    *((name, other) for name in FILE_NAMES for other in ("SHA256SUMS", "schedule.json", "results.json")),
     ("campaign.toml", "campaign.jsonl"),
     ("failover.json", "plans", "runs"),
 )

@@ -5,14 +5,14 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from onethrone.checker.history import NAMES
+from onethrone.checker.history import FILE_NAMES
 
 
 def report_path(path: Path) -> Path:
     """Where the report of `path` goes: into a run's folder; beside a bare history, under the history's name."""
     if path.is_dir():
         return path / "report.html"
-    return path.with_name("report.html" if path.name in NAMES else f"{path.stem}.html")
+    return path.with_name("report.html" if path.name in FILE_NAMES else f"{path.stem}.html")
 
 
 def rerun_command(path: Path, called: str = "") -> str:

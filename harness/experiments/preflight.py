@@ -16,9 +16,9 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker.names import REPORTED
-from onethrone.checker.promises.base import Result, Valid
-from onethrone.checker.summary import Longest
+from onethrone.checker.catalog import MEASURED_ONLY
+from onethrone.checker.results import Result, Valid
+from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
@@ -90,7 +90,7 @@ class Preflight(msgspec.Struct, frozen=True, kw_only=True):
     faults: list[FaultCost]
     run: str
     """The folder of the run."""
-    longest: Longest = Longest()
+    longest: LongestTimes = LongestTimes()
 
 
 class PreparedRun(NamedTuple):
@@ -160,7 +160,7 @@ def answer(prepared: PreparedRun, verdict: Verdict, rounds: Iterable[Round], run
     costs = [_cost(name, by_fault.get(name), prepared.left_out.get(name, "")) for name in FAULTS]
     doubtful = [cost for cost in costs if cost.outcome not in ("led", "left out")]
     valid: Valid = "unknown" if verdict.valid is True and doubtful else verdict.valid
-    promises = [_held(result) for result in verdict.results if result.name not in REPORTED]
+    promises = [_held(result) for result in verdict.results if result.name not in MEASURED_ONLY]
     untested = [promise.promise for promise in promises if promise.held == "not tested"]
     if valid is True and untested:
         summary = f"Every promise that was tested held; not tested: {join_names(untested)}"

@@ -21,7 +21,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files
@@ -217,5 +217,5 @@ def _load(folder: Path) -> list[Tried]:
         return []
     try:
         return [msgspec.json.decode(line, type=Tried) for line in files.read(file).splitlines()]
-    except (OSError, *NO_JSON) as error:
+    except (OSError, *JSON_ERRORS) as error:
         raise UsageError(f"{file}: it is damaged, so choose another folder: {error}") from None

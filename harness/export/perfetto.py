@@ -32,7 +32,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from onethrone.checker.history import Op, ordered
-from onethrone.checker.promises.base import Violation
+from onethrone.checker.results import Violation
 from onethrone.harness.replay.messages import Message
 
 RUN, SERVERS, FAULTS, MESSAGES, CLIENTS = 1, 2, 3, 4, 5

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import vocabulary
+from onethrone.checker import schema
 from onethrone.checker.promises import convergence, stepping_down
 from onethrone.harness import UsageError
 from onethrone.nemesis import storm
@@ -36,7 +36,7 @@ def draw(
     `cannot` kinds that make no sense for the system, `events` those that it reports, for which some faults wait
     (`triggers`).  For `isolate_leader` see `nemesis.storm.draw`.  Raises ScheduleError.
     """
-    about = msgspec.convert(run, vocabulary.RunOp)
+    about = msgspec.convert(run, schema.RunOp)
     if cannot:
         kinds = [kind for kind in kinds or _able(capabilities) if kind not in cannot]
     return storm.draw(
@@ -47,7 +47,7 @@ def draw(
         kinds=kinds,
         detect_s=detect_s,
         recovery_s=act_s(run),
-        tolerated_failures=about.quorums().spared(),
+        tolerated_failures=about.quorums().tolerated_failures(),
         settle_s=storm.SETTLE_S + boot_s,
         restart_s=restart_s,
         lasting=lasting,
@@ -59,7 +59,7 @@ def draw(
 
 def act_s(run: Mapping[str, Any]) -> float:
     """The length of an act at the end: a third longer than the claimed bounds, or it could prove nothing."""
-    about = msgspec.convert(run, vocabulary.RunOp)
+    about = msgspec.convert(run, schema.RunOp)
     stepping_down_ns = 0 if "stepping-down" in about.unjudged else stepping_down.bound_ns(about)
     return round(4 / 3 * max(convergence.bound_ns(about), stepping_down_ns) / 1e9, 3)
 

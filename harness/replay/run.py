@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from onethrone.checker.history import NO_JSON, History, HistoryError, Op, read, why_no_json
+from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.history import JSON_ERRORS, History, HistoryError, Op, describe_json_error, read
+from onethrone.checker.inconclusive import find_horizon
 from onethrone.checker.plural import plural
-from onethrone.checker.routing import Routing
-from onethrone.checker.vacuity import knowledge_ends
-from onethrone.checker.verdict import Verdict, check, conclude
+from onethrone.checker.verdict import Verdict, build_verdict, check
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.bug_names import check_bug
@@ -226,10 +226,10 @@ def _events(path: Path) -> list[Any] | None:
                 told = json.loads(line)
                 if told["f"] == "state":
                     states.append(dict(told["value"]))
-            except (*NO_JSON, KeyError, TypeError) as error:
+            except (*JSON_ERRORS, KeyError, TypeError) as error:
                 if not line.endswith(b"\n"):
                     break  # cut by a crash
-                why = why_no_json(error) if isinstance(error, NO_JSON) else "it has no f, or no value"
+                why = describe_json_error(error) if isinstance(error, JSON_ERRORS) else "it has no f, or no value"
                 raise UsageError(f"{path}:{number}: not an event: {why}") from None
     return states
 
@@ -240,7 +240,7 @@ def _judge_again(replay: Replay, history: History) -> None:
     except HistoryError as error:
         raise UsageError(str(error), remedy="Put the run's history back, or remove the file.") from None
     repeated = {index: value for server in replay.servers for index, value in server.repeated.items()}
-    routing = Routing(knowledge_ends(history))
+    routing = Dispatcher(find_horizon(history))
     for ops in history.chunks():
         for op in ops:
             if op.index in repeated:
@@ -248,7 +248,7 @@ def _judge_again(replay: Replay, history: History) -> None:
         routing.feed(ops)
     if routing.run is None:
         return
-    replay.verdict = conclude(routing, history, history)
+    replay.verdict = build_verdict(routing, history, history)
     replay.verdict_same = replay.verdict.to_dict()["results"] == recorded.to_dict()["results"]
 
 

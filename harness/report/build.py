@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import NAMES, Op, read
+from onethrone.checker.history import FILE_NAMES, Op, read
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.harness.common import files
 from onethrone.harness.report import elections
@@ -164,7 +164,7 @@ def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str,
     violations = violations_of(judged, proofs, {f.id: f for f in faults})
     causes = Causes(found.lanes, found.faults.faults, found.proofs, found.end, groups.shown)
     violations = [violation | causes.of(violation) for violation in violations]
-    folder = history if history.is_dir() else history.parent if history.name in NAMES else None
+    folder = history if history.is_dir() else history.parent if history.name in FILE_NAMES else None
     spans = [_span(v) for v in violations if v["time"] is not None]
     messages = exchanged(folder, names, spans)
     if messages.found is not None:

@@ -1,6 +1,6 @@
 """Who hears whom, who runs, and where the majority is: the world at every instant, as the checkers know it.
 
-The history is fed to `checker.availability.Availability`, in the order of time; what changes in it is written down.
+The history is fed to `checker.cluster_state.ClusterState`, in the order of time; what changes in it is written down.
 An *effect* is one of the world's atoms, `("drops", "n1", "n2")`: n1 hears nothing from n2.  Its level is 0 (not so),
 1 (perhaps: it was asked for, or its end was) or 2 (surely).  The *majority* is the healthy one, which must have a
 leader, if there is one.
@@ -21,11 +21,11 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.account import Account
-from onethrone.checker.availability import Availability
-from onethrone.checker.conversion import typed
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import HistoryError, ordered, read
-from onethrone.checker.vocabulary import RunOp, ValueProblem
+from onethrone.checker.parsing import parse_value
+from onethrone.checker.schema import InvalidValue, RunOp
+from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.report.formatting import column
 from onethrone.harness.results.groups import of_group
 
@@ -47,27 +47,27 @@ def connectivity(
     known = _KnownServer(place)
     until: int | None = None
     run: RunOp | None = None
-    account: Account | None = None
+    account: TimeAccount | None = None
     try:
         for op in ordered(read(history) if group is None else of_group(read(history), group, members)):
-            if isinstance(op.process, int) or not typed(op, run):
+            if isinstance(op.process, int) or not parse_value(op, run):
                 continue
             if isinstance(op.value, RunOp) and run is None:
                 run = op.value
-                account = Account(Availability(run), record=True)
+                account = TimeAccount(ClusterState(run), record=True)
             elif account is not None:
-                world, before = account.world, account.world.revision
+                world, before = account.cluster, account.cluster.revision
                 world.feed(op)
                 account.feed(op)
                 if until is None and world.revision != before:
                     known.look(world)
                     until = world.now // US if known.changes > CHANGES_MAX else None
-    except (HistoryError, ValueProblem, msgspec.ValidationError):
+    except (HistoryError, InvalidValue, msgspec.ValidationError):
         # The verdict says what is wrong with such a history; here it ends.
         if until is None:
-            until = 0 if account is None else account.world.now // US
+            until = 0 if account is None else account.cluster.now // US
     if account is not None:
-        account.close(account.world.now)
+        account.close(account.cluster.now)
     return known.columns() | {"until": until}, [] if account is None else account.outages
 
 
@@ -85,7 +85,7 @@ class _KnownServer:
     def changes(self) -> int:
         return len(self._effects) + len(self._runs) + len(self._majorities)
 
-    def look(self, world: Availability) -> None:
+    def look(self, world: ClusterState) -> None:
         at = world.now // US
         levels = dict.fromkeys(world.possible, 1) | dict.fromkeys(world.sure, 2)
         for atom in sorted(levels.keys() | self._levels.keys()):

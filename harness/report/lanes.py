@@ -6,7 +6,7 @@ the fault was verified until it reports again.
 
 A *reign* is the time in which one server was an established leader of one epoch.  Two reigns may overlap: a leader
 that was cut off has not noticed yet that there is a new epoch.  Two reigns of different servers in the same epoch are
-what the first promise forbids.  When there was no leader is for the account of time to say (`checker.account`).
+what the first promise forbids.  When there was no leader is for the account of time to say (`checker.time_account`).
 """
 
 from __future__ import annotations

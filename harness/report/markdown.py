@@ -13,9 +13,9 @@ from typing import Any
 
 import msgspec
 
+from onethrone.checker.catalog import rank
 from onethrone.checker.history import read
-from onethrone.checker.names import rank
-from onethrone.checker.promises.base import Violation
+from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.formatting import mapping, visible

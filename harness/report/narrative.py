@@ -13,7 +13,7 @@ from typing import Any
 
 from onethrone.checker.history import Op, ordered
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import Violation
+from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import describe_trigger, join_names

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from onethrone.checker.names import rank
+from onethrone.checker.catalog import rank
 from onethrone.checker.plural import plural
+from onethrone.checker.schema import BOUND_MAX_S
 from onethrone.checker.summary import LABELS, label
-from onethrone.checker.vocabulary import BOUND_MAX_S
 from onethrone.harness.report.faults import FaultRow
 from onethrone.harness.report.formatting import mapping, stat, texts, visible, whole
 from onethrone.harness.report.lanes import Reign

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.common import files
 
 EXPLAINED = "explained.json"
@@ -93,5 +93,5 @@ def read(folder: Path) -> Explained | None:
     """None where there is no such file, or a damaged one: a report can do without it."""
     try:
         return msgspec.json.decode(files.read(folder / EXPLAINED), type=Explained)
-    except (OSError, *NO_JSON):
+    except (OSError, *JSON_ERRORS):
         return None

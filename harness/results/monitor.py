@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from onethrone.checker.plural import plural
-from onethrone.checker.servers import agree
+from onethrone.checker.servers import may_follow
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.recorder import Recorder
@@ -255,7 +255,7 @@ def _may_serve(state: dict[str, Any]) -> bool:
 def _serves(state: dict[str, Any], leader: dict[str, Any]) -> bool:
     """Whether it follows this leader, or is it, as far as it says."""
     whom, lead = ((one.get("leader"), one.get("epoch")) for one in (state, leader))
-    return state.get("role") not in (None, "LOOKING") and _may_serve(state) and agree(whom, lead)
+    return state.get("role") not in (None, "LOOKING") and _may_serve(state) and may_follow(whom, lead)
 
 
 def _leads(state: dict[str, Any]) -> bool:

@@ -11,7 +11,7 @@ import logging
 import time
 from typing import Any
 
-from onethrone.checker.vocabulary import RunOp
+from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.schema import Plan

@@ -26,9 +26,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from onethrone.checker.conversion import typed
-from onethrone.checker.history.op import NO_OP, Op, decode, encode
-from onethrone.checker.vocabulary import RunOp, ValueProblem
+from onethrone.checker.history.op import JSON_ERRORS, Op, decode, encode
+from onethrone.checker.parsing import parse_value
+from onethrone.checker.schema import InvalidValue, RunOp
 from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, HostError, unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import data_folder, leftovers, reboots
@@ -402,8 +402,8 @@ class Fleet:
         if nests(op.value):
             return f"it nests more than {LEVELS_MAX} levels"
         try:
-            typed(decode(encode(op)), self._run)
-        except (ValueProblem, OverflowError, TypeError, UnicodeEncodeError, *NO_OP) as problem:
+            parse_value(decode(encode(op)), self._run)
+        except (InvalidValue, OverflowError, TypeError, UnicodeEncodeError, *JSON_ERRORS) as problem:
             return str(problem)
         return ""
 

@@ -43,9 +43,9 @@ from typing import Any, NoReturn
 import msgspec
 
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import Reason, Valid
+from onethrone.checker.results import Reason, Valid
+from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict, check
-from onethrone.checker.vocabulary import RunOp
 from onethrone.harness import HarnessError, HostError, UsageError, unexpected
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.progress import LogFile, Progress

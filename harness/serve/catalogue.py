@@ -23,7 +23,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON, why_no_json
+from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness.experiments.bisect.bisection import Bisection
 from onethrone.harness.experiments.failover.figures import Failover
 from onethrone.harness.experiments.failover.words import headline
@@ -296,8 +296,8 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogueRow:
                 about["sentence"] = "It has no verdict: it ended before it was judged, or its controller died."
     except NotThere:
         about["sentence"] = "Its results cannot be read: no regular file"
-    except (*NO_JSON, OverflowError) as error:
-        about["sentence"] = f"Its results cannot be read: {why_no_json(error)}"
+    except (*JSON_ERRORS, OverflowError) as error:
+        about["sentence"] = f"Its results cannot be read: {describe_json_error(error)}"
     words = (about.get(name) for name in ("place", "kind", "verdict", "name", "system", "bug", "sentence", "first"))
     hay = " ".join(filter(None, words)) + (f" seed {about['seed']}" if about.get("seed") else "")
     return CatalogueRow(**about, haystack=hay.casefold())
@@ -326,7 +326,7 @@ def _of_run(tree: Tree, folder: Path, names: frozenset[str]) -> dict[str, Any]:
             line = file.readline(LINE_MAX)
         try:
             op = _first_op.decode(line)
-        except NO_JSON:
+        except JSON_ERRORS:
             op = _FirstOp("")
         if op.f == "run":
             return {name: _text(op.value.get(name)) for name in ("system", "bug", "seed")}

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.campaign.ranges import Measure
 from onethrone.harness.serve.catalogue import FILE_MAX, CatalogueRow
 from onethrone.harness.serve.tree import NotThere, Tree
@@ -117,7 +117,7 @@ def _nights(tree: Tree, rows: Sequence[CatalogueRow]) -> list[NightRow]:
         try:
             with tree.open(tree.find(f"{row.path}/summary.json")) as file:
                 found = _decoder.decode(file.read(FILE_MAX))
-        except (NotThere, OSError, *NO_JSON):
+        except (NotThere, OSError, *JSON_ERRORS):
             continue
         before = {msgspec.structs.astuple(group) for group in nights[-1].found.groups} if nights else None
         now = {msgspec.structs.astuple(group) for group in found.groups}

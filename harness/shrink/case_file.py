@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON, why_no_json
+from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.simulator.knobs import Knobs
@@ -78,8 +78,8 @@ def parse(text: str | bytes, where: str = "case") -> Kept:
         )
     except ScheduleError as error:
         raise UsageError(str(error)) from None
-    except NO_JSON as error:
-        raise UsageError(f"{where}: {why_no_json(error)}") from None
+    except JSON_ERRORS as error:
+        raise UsageError(f"{where}: {describe_json_error(error)}") from None
 
 
 _NO_FAULTS = msgspec.to_builtins(Schedule(0, 1, 0.0, 0.0, 0.0, 0.0, ()))

@@ -20,8 +20,8 @@ from concurrent.futures.process import BrokenProcessPool
 from itertools import islice
 from typing import NamedTuple
 
-from onethrone.checker.names import PromiseNames
-from onethrone.checker.promises.base import Valid, Violation
+from onethrone.checker.catalog import PromiseNames
+from onethrone.checker.results import Valid, Violation
 from onethrone.harness.common import signals
 from onethrone.harness.shrink.search import BudgetSpent, Case, Seeds
 from onethrone.harness.simulator.run import simulate
@@ -67,7 +67,7 @@ def carry_out(run: FailingRun) -> CaseEnded:
     first: dict[str, Violation] = {}
     for violation in ended.verdict.violations:
         first.setdefault(violation.promise, violation)
-    vacuous = ended.valid == "unknown" and ended.verdict.lacks_only_a_fault
+    vacuous = ended.valid == "unknown" and ended.verdict.lacks_only_faults
     return CaseEnded(
         ended.valid,
         PromiseNames(first),

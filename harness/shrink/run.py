@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.names import CODES, current
+from onethrone.checker.catalog import CODES, current_names
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.report import report_run
@@ -158,7 +158,7 @@ def _check(was: Given, run: Path, promise: str) -> None:
         )
     if judged and not was.broken:
         raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
-    if promise and judged and not {*current([promise])} & {*was.broken}:
+    if promise and judged and not {*current_names([promise])} & {*was.broken}:
         raise UsageError(f"{run}: this run did not break {promise}; it broke: {', '.join(was.broken)}")
 
 
@@ -220,7 +220,7 @@ def _breaks(case: Case, was: Given, promise: str, failing: Failing) -> bool:
     ended = failing.outcome(case, case.seeds[0])
     broken = ended.broken
     known = bugs.info(was.bug).promise if was.bug else ""
-    wanted = current([promise]) if promise else [*({known} & {*(was.broken or broken)}), *(was.broken or broken)]
+    wanted = current_names([promise]) if promise else [*({known} & {*(was.broken or broken)}), *(was.broken or broken)]
     failing.promise = next((name for name in wanted if name in broken), promise)
     failing.code = next((code for code in ended.codes if CODES[code].promise == failing.promise), "")
     return bool(failing.promise) and failing.promise in broken

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import Valid
+from onethrone.checker.results import Valid
 from onethrone.harness.common import signals
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun

@@ -43,15 +43,12 @@ MODULES = (
     *(f"onethrone.node.protocol.{name}" for name in ("transactions", "votes")),
     *(f"onethrone.node.wire.{name}" for name in ("jute", "packets")),
     *(f"onethrone.node.agent.{name}" for name in ("four_letter_words", "links", "storage", "traffic")),
+    *(f"onethrone.checker.{name}" for name in ("cluster_state", "dispatch", "effects", "parsing", "quorums")),
     *(
         f"onethrone.checker.{name}"
-        for name in ("availability", "conversion", "effects", "judging", "quorums", "routing")
+        for name in ("fault_state", "history.ordering", "intervals", "majority", "servers", "tcp_backoff")
     ),
-    *(
-        f"onethrone.checker.{name}"
-        for name in ("conditions", "electorate", "history.ordering", "servers", "silence", "spells")
-    ),
-    *(f"onethrone.checker.{name}" for name in ("account", "excuses")),
+    *(f"onethrone.checker.{name}" for name in ("excuses", "time_account")),
     *(
         f"onethrone.checker.promises.{name}"
         for name in ("convergence", "durability", "epochs", "evidence", "leadership")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON, why_no_json
+from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.simulator.knobs import Knobs
@@ -37,8 +37,8 @@ class Inputs(msgspec.Struct, frozen=True):
             return None
         except OSError as error:
             raise UsageError(f"{file}: cannot be read: {error.strerror}") from None
-        except NO_JSON as error:
-            raise UsageError(why_no_json(error), where=str(file), remedy="Restore the run's file.") from None
+        except JSON_ERRORS as error:
+            raise UsageError(describe_json_error(error), where=str(file), remedy="Restore the run's file.") from None
         for field, (least, most) in _BOUNDS.items():
             number = attrgetter(field)(inputs)
             if not least <= number <= most:

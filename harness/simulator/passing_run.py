@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import Violation
+from onethrone.checker.results import Violation
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.results.explained import FirstDifference
 from onethrone.harness.simulator.branching import RunRecipe

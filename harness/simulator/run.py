@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.history import History, Op
-from onethrone.checker.routing import Routing
-from onethrone.checker.verdict import Verdict, conclude
+from onethrone.checker.verdict import Verdict, build_verdict
 from onethrone.harness.plan import generator
 from onethrone.harness.results import run_op
 from onethrone.harness.results.monitor import ClusterMonitor
@@ -186,10 +186,10 @@ def judge(ops: Iterable[Op], folder: Path | None = None) -> Verdict:
     Checking puts typed values in place of the ops' own, so it is fed copies.
     """
     ops = list(ops)
-    routing = Routing()
+    routing = Dispatcher()
     copied = Op.__copy__  # type: ignore[attr-defined]  # what `copy.copy` calls once it has found it
     routing.feed([op if op.process.__class__ is int else copied(op) for op in ops])
-    return conclude(routing, History((folder or Path("simulated")) / "history.jsonl"), ops)
+    return build_verdict(routing, History((folder or Path("simulated")) / "history.jsonl"), ops)
 
 
 class _SimulatedRun:

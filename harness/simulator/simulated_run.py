@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from onethrone.checker.history import Op, encode
-from onethrone.checker.promises.base import Valid
+from onethrone.checker.results import Valid
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.simulator.knobs import Knobs
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings

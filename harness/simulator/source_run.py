@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker import names
-from onethrone.checker.history import NO_JSON
+from onethrone.checker import catalog
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.plan.generator import check_events
@@ -154,6 +154,6 @@ def broken_in(path: Path) -> tuple[str, ...] | None:
         broken = {name: result for name, result in results.items() if result.get("judged", True)}
         broken = {name: result for name, result in broken.items() if result.get("valid") is False}
         first = {name: min(v["time"] for v in result["violations"]) for name, result in broken.items()}
-        return names.current(sorted(first, key=lambda name: (first[name], name)))
-    except (OSError, *NO_JSON, KeyError, TypeError, AttributeError):
+        return catalog.current_names(sorted(first, key=lambda name: (first[name], name)))
+    except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None

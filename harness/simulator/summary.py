@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from onethrone.checker.names import CODES
+from onethrone.checker.catalog import CODES
 from onethrone.checker.plural import plural
 from onethrone.harness.simulator.progress import length
 from onethrone.harness.simulator.sweep import LISTED_MAX, SweepTally

@@ -35,10 +35,10 @@ from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from onethrone.checker.groups import combine
+from onethrone.checker.group_results import combine
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import Valid
-from onethrone.checker.summary import Longest
+from onethrone.checker.results import Valid
+from onethrone.checker.summary import LongestTimes
 from onethrone.harness.common import signals
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search as guided
@@ -103,7 +103,7 @@ class SeedEnded(NamedTuple):
     """Of the run that decided a guided search which is not valid."""
     codes: tuple[str, ...] = ()
     """Of its violations, each once."""
-    longest: Longest = Longest()
+    longest: LongestTimes = LongestTimes()
 
 
 class PausedSearch(NamedTuple):
@@ -204,7 +204,7 @@ class SweepTally:
     """How the guided searches that are under way would end now.  No other field counts them yet."""
     seconds: float = 0.0
     messages: int = 0
-    longest: Longest = field(default_factory=Longest)
+    longest: LongestTimes = field(default_factory=LongestTimes)
     core_s: float = 0.0
     """What the workers took of their cores' time."""
     wall_s: float = 0.0

@@ -17,7 +17,7 @@ from concurrent.futures import Executor
 from itertools import pairwise
 
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import Violation
+from onethrone.checker.results import Violation
 from onethrone.harness.common import signals
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.results.explained import TurningPoint

@@ -14,7 +14,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from onethrone.checker.names import ORDER, REPORTED
+from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness.systems.base import (
     Claim,
     Command,
@@ -73,8 +73,8 @@ class AttachedSystem:
         profile = self._system.profile()
         claims = {claim.promise: claim for claim in profile.claims}
         unseen = "a server that is attached does not report enough for it"
-        for promise in ORDER:
-            if promise not in (*JUDGED, *REPORTED):
+        for promise in PROMISE_NAMES:
+            if promise not in (*JUDGED, *MEASURED_ONLY):
                 claims[promise] = Claim(promise, "reported", why=unseen)
         return dataclasses.replace(profile, claims=tuple(claims.values()), ports=())
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.common import archive
 from onethrone.harness.systems.base import (
     Command,
@@ -153,7 +153,7 @@ class OnethroneEvents:
                 yield ProcessStarted(at, event.value)
             elif event.f == "stopped":
                 yield ProcessStopped(at, event.value)
-        except NO_JSON as error:
+        except JSON_ERRORS as error:
             yield Unreadable(line[:LINE_SHOWN], str(error))
 
 

@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from onethrone.checker.history import Op
-from onethrone.checker.vocabulary import PHASES_OF_0_1
+from onethrone.checker.schema import PHASES_OF_0_1
 
 WINDOW_NS = 90 * 1_000_000_000
 """How far back the strips of servers and faults reach."""

@@ -20,12 +20,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO
 
-from onethrone.checker.history import LINE_BYTES_MAX, NO_JSON, Op, Ordered, decode
+from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.history import JSON_ERRORS, LINE_BYTES_MAX, Op, ReorderBuffer, decode
+from onethrone.checker.inconclusive import NEEDS_COMPLETE_REPORTS
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import Violation
-from onethrone.checker.routing import Routing
-from onethrone.checker.vacuity import SILENCE
-from onethrone.checker.vocabulary import ValueProblem
+from onethrone.checker.results import Violation
+from onethrone.checker.schema import InvalidValue
 from onethrone.harness.watch.status import RunStatus
 
 ORDER_NS = 2 * 1_000_000_000
@@ -35,8 +35,8 @@ class LiveChecker:
     """The violations that are found while a run goes on."""
 
     def __init__(self) -> None:
-        self._routing = Routing()
-        self._routing.order = Ordered(ORDER_NS)
+        self._routing = Dispatcher()
+        self._routing.order = ReorderBuffer(ORDER_NS)
         self.trouble = ""
         """Why nothing more is judged; empty while it is."""
 
@@ -46,9 +46,9 @@ class LiveChecker:
             return
         try:
             self._routing.feed(ops)
-            self._routing.pass_on()
-        except ValueProblem as problem:
-            self.trouble = f"op {self._routing.at}: {problem}"
+            self._routing.dispatch_ready()
+        except InvalidValue as problem:
+            self.trouble = f"op {self._routing.error_index}: {problem}"
 
     @property
     def late(self) -> bool:
@@ -71,9 +71,11 @@ class LiveChecker:
             (
                 violation
                 for promise in self._routing.promises
-                if run is not None and promise.name not in run.unjudged and (promise.name in SILENCE) is silent
+                if run is not None
+                and promise.name not in run.unjudged
+                and (promise.name in NEEDS_COMPLETE_REPORTS) is silent
                 for violation in getattr(promise, "violations", _NONE).kept
-                if not self._routing.happened.excuses(violation)
+                if not self._routing.facts.excuses(violation)
             ),
             key=lambda violation: violation.time,
         )
@@ -152,7 +154,7 @@ class HistoryWatcher:
         for line in lines:
             try:
                 op = decode(line)
-            except NO_JSON:
+            except JSON_ERRORS:
                 self.unreadable += 1
                 continue
             self.scene.feed(op)

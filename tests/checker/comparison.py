@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from onethrone.checker.history import HistoryError
-from onethrone.checker.promises.base import Result
+from onethrone.checker.results import Result
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.random_histories import RandomHistory, random_history, shrinks
 from tests.checker.referee import JUDGED, PROMISES, Trial

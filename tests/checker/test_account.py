@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from onethrone.checker import excuses
-from onethrone.checker.names import CODES
+from onethrone.checker.catalog import CODES
 from onethrone.checker.verdict import Verdict, check
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut
 

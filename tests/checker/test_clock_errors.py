@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
+from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.history import History, Op
-from onethrone.checker.routing import Routing
-from onethrone.checker.verdict import Verdict, conclude
+from onethrone.checker.verdict import Verdict, build_verdict
 from onethrone.harness.simulator.run import simulate
 from tests.checker.comparison import in_words
 from tests.checker.story import Story, cut
@@ -49,9 +49,9 @@ def blurred(ops: Iterable[Op], random: Random) -> list[Op]:
 
 
 def verdict_on(ops: list[Op]) -> Verdict:
-    routing = Routing()
+    routing = Dispatcher()
     routing.feed(ops)
-    return conclude(routing, History("none"), ())
+    return build_verdict(routing, History("none"), ())
 
 
 @pytest.mark.parametrize("seed", [*range(7), 19, 52, 136])

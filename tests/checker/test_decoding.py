@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.decoding import Decoding
+from onethrone.checker.fast_decoder import Decoding
 from onethrone.checker.history import HistoryError
 from onethrone.checker.history.op import decode_lines
+from onethrone.checker.schema import EnsembleSettings, OnDisk, RunOp, ServerEntry, State
 from onethrone.checker.verdict import check
-from onethrone.checker.vocabulary import EnsembleSettings, OnDisk, RunOp, ServerEntry, State
 from tests.checker.random_histories import random_history
 from tests.checker.story import good
 
@@ -25,7 +25,7 @@ def outcome(path: Path) -> str:
 def in_both_ways(path: Path) -> tuple[str, str]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("onethrone.checker.history.reader._CHUNK_BYTES", 200)
-        patch.setattr("onethrone.checker.decoding.REPORT_BYTES", 0)
+        patch.setattr("onethrone.checker.fast_decoder.REPORT_BYTES", 0)
         fast = outcome(path)
         patch.setattr(Decoding, "decode_lines", lambda _, lines: decode_lines(lines))
         return fast, outcome(path)

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker import groups, vacuity
-from onethrone.checker.history import HistoryError, Op, Ordered, read
-from onethrone.checker.promises.base import Reason, Result, unreported
+from onethrone.checker import group_results, inconclusive
+from onethrone.checker.history import HistoryError, Op, ReorderBuffer, read
+from onethrone.checker.intervals import Spells
 from onethrone.checker.promises.durability import FAILED, Values
-from onethrone.checker.spells import Spells
+from onethrone.checker.results import Reason, Result, unreported
 from onethrone.checker.verdict import check
 from tests.checker.story import Story, good
 from tests.checker.test_clock_errors import SECOND, assert_spans, report, split
@@ -73,8 +73,8 @@ def test_votes_are_counted_when_they_are_given(tmp_path: Path) -> None:
 
 def test_groups_that_report_nothing_count_only_if_none_reports_anything() -> None:
     silent = unreported("votes", "no votes")
-    assert groups.merged("votes", {"a": Result("votes", True), "b": silent}) == Result("votes", True)
-    assert groups.merged("votes", {"b": silent}) == Result(
+    assert group_results.merged("votes", {"a": Result("votes", True), "b": silent}) == Result("votes", True)
+    assert group_results.merged("votes", {"b": silent}) == Result(
         "votes", "unknown", [], 0, [Reason("not-reported", "no votes (group b)", groups=("b",))], {}, False
     )
 
@@ -82,7 +82,7 @@ def test_groups_that_report_nothing_count_only_if_none_reports_anything() -> Non
 def test_a_cut_history_may_state_a_lease_of_zero_and_must_state_a_run(tmp_path: Path) -> None:
     story = Story(3, lease_s=0)
     story.phase("storm", at=50)
-    assert vacuity.knowledge_ends(read(story.write(tmp_path / "h.jsonl"))) == 40 * SECOND
+    assert inconclusive.find_horizon(read(story.write(tmp_path / "h.jsonl"))) == 40 * SECOND
     story.ops[0].value = 7
     with pytest.raises(HistoryError, match="the value of 'run'"):
         check(story.write(tmp_path / "h.jsonl"))
@@ -104,7 +104,7 @@ def test_a_state_is_possibly_current_at_the_instant_of_its_end() -> None:
 
 
 def test_a_full_window_passes_ops_on_though_nobody_asks_for_them() -> None:
-    order = Ordered(ops_max=2)
+    order = ReorderBuffer(ops_max=2)
     for index, time in enumerate((10, 20, 30, 5)):
         order.push(Op(index, time, "n1", "info", "state"))
     assert list(order.late) == [3]

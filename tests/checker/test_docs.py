@@ -12,10 +12,10 @@ import msgspec
 import pytest
 
 from onethrone import checker
-from onethrone.checker import conversion, vocabulary
+from onethrone.checker import parsing, schema
+from onethrone.checker.catalog import PROMISE_NAMES, RENAMED
 from onethrone.checker.effects import ON_HOSTS, ON_LINKS
 from onethrone.checker.history import Op
-from onethrone.checker.names import ORDER, RENAMED
 from onethrone.checker.verdict import check
 
 PAGE = (Path(__file__).parent.parent.parent / "docs" / "history.md").read_text()
@@ -41,23 +41,23 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
     "struct",
     [
         Op,
-        vocabulary.RunOp,
-        vocabulary.ServerEntry,
-        vocabulary.EnsembleSettings,
-        vocabulary.QuorumRule,
-        vocabulary.Bounds,
-        vocabulary.Phase,
-        vocabulary.State,
-        vocabulary.Started,
-        vocabulary.Stopped,
-        vocabulary.OnDisk,
-        vocabulary.Granted,
-        vocabulary.Healed,
-        vocabulary.Starved,
-        vocabulary.Recovered,
-        vocabulary.FaultOp,
-        vocabulary.Stream,
-        vocabulary.End,
+        schema.RunOp,
+        schema.ServerEntry,
+        schema.EnsembleSettings,
+        schema.QuorumRule,
+        schema.Bounds,
+        schema.Phase,
+        schema.State,
+        schema.Started,
+        schema.Stopped,
+        schema.OnDisk,
+        schema.Granted,
+        schema.Healed,
+        schema.Starved,
+        schema.Recovered,
+        schema.FaultOp,
+        schema.Stream,
+        schema.End,
     ],
 )
 def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Struct]) -> None:
@@ -66,7 +66,9 @@ def test_every_field_that_the_code_reads_is_documented(struct: type[msgspec.Stru
     assert missing == []
 
 
-@pytest.mark.parametrize("name", [found.name for found in pkgutil.walk_packages(checker.__path__, "checker.")])
+@pytest.mark.parametrize(
+    "name", [found.name for found in pkgutil.walk_packages(checker.__path__, "onethrone.checker.")]
+)
 def test_the_examples_in_docstrings_are_true(name: str) -> None:
     assert doctest.testmod(importlib.import_module(name), optionflags=doctest.NORMALIZE_WHITESPACE).failed == 0
 
@@ -76,10 +78,10 @@ def documented(name: str) -> bool:
 
 
 def test_every_f_effect_and_promise_is_documented() -> None:
-    names = {*conversion._of_controller, *conversion._of_server, "create", "read", "read-all", *ORDER, *RENAMED}
+    names = {*parsing._of_controller, *parsing._of_server, "create", "read", "read-all", *PROMISE_NAMES, *RENAMED}
     assert [name for name in names if f"`{name}`" not in PAGE] == []
     assert [kind for kind in (*ON_HOSTS, *ON_LINKS) if f'{{"{kind}": ' not in PAGE] == []
 
 
 def test_each_promise_has_its_rule_in_the_order_of_the_results() -> None:
-    assert tuple(re.findall(r"^### `([a-z-]+)`$", PAGE.split("## What must hold")[1], re.MULTILINE)) == ORDER
+    assert tuple(re.findall(r"^### `([a-z-]+)`$", PAGE.split("## What must hold")[1], re.MULTILINE)) == PROMISE_NAMES

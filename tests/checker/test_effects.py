@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import onethrone.checker.effects
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.effects import ON_HOSTS, ON_LINKS, Atom, EffectProblem, Effects
-from onethrone.checker.vocabulary import EnsembleSettings, RunOp, ServerEntry
+from onethrone.checker.schema import EnsembleSettings, RunOp, ServerEntry
 
 HOSTS = ["n1", "n2", "n3"]
 
@@ -60,11 +60,11 @@ def test_hosts_are_apart_by_what_is_said_of_their_links(a: frozenset[Atom], degr
 
 
 def test_the_world_tells_its_effects_in_words() -> None:
-    world = Availability(
+    world = ClusterState(
         RunOp({name: ServerEntry(sid) for sid, name in enumerate(HOSTS, 1)}, EnsembleSettings(100, 5, 2))
     )
     for effect, words in (({"paused": ["n2"]}, {("paused", "n2")}), ({}, set())):
-        world.conditions.possible = world.conditions.sure = world.effects.of([effect])
+        world.fault_state.possible = world.fault_state.sure = world.effects.of([effect])
         assert world.possible == world.sure == words
 
 

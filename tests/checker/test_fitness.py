@@ -1,4 +1,4 @@
-"""Who is fit, who hears whom, and which faults are in force: the interval rules of checker/availability.py."""
+"""Who is fit, who hears whom, and which faults are in force: the interval rules of checker/cluster_state.py."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker.availability import Availability
-from onethrone.checker.conversion import typed
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
+from onethrone.checker.parsing import parse_value
 from onethrone.checker.quorums import Quorum
-from onethrone.checker.vocabulary import RunOp, ValueProblem
+from onethrone.checker.schema import InvalidValue, RunOp
 from tests.checker.story import SETTINGS, cut
 
 ISOLATE_N1 = cut("n1", "n2 n3")
@@ -22,26 +22,26 @@ class Told:
     def __init__(self, n: int = 3, started: bool = True, **run: Any) -> None:
         value = {"ensemble": {f"n{i}": {"sid": i} for i in range(1, n + 1)}, "settings": SETTINGS} | run
         op = Op(0, 0, "controller", "info", "run", value)
-        typed(op, None)
+        parse_value(op, None)
         self.run: RunOp = op.value
-        self.world = Availability(self.run)
+        self.world = ClusterState(self.run)
         self.index = 0
         for host in self.run.ensemble if started else ():
             self.start(host)
 
-    def __call__(self, process: str, type: Any, f: str, value: Any, **fields: Any) -> Availability:
+    def __call__(self, process: str, type: Any, f: str, value: Any, **fields: Any) -> ClusterState:
         self.index += 1
         op = Op(self.index, fields.pop("time", self.index), process, type, f, value, **fields)
-        assert typed(op, self.run)
+        assert parse_value(op, self.run)
         self.world.feed(op)
         return self.world
 
-    def start(self, host: str) -> Availability:
+    def start(self, host: str) -> ClusterState:
         """It starts and reports that it looks for a leader."""
         self(host, "info", "started", {})
         return self(host, "info", "state", {"role": "LOOKING", "phase": "election"})
 
-    def fault(self, type: Any, step: str, effects: Any, name: str = "f1") -> Availability:
+    def fault(self, type: Any, step: str, effects: Any, name: str = "f1") -> ClusterState:
         return self("nemesis", type, "fault", {"fault": name, "step": step, "effects": effects})
 
     @property
@@ -274,7 +274,7 @@ def test_groups_and_weights() -> None:
     ],
 )
 def test_a_run_that_cannot_be_meant_is_refused(run: dict[str, Any], words: str) -> None:
-    with pytest.raises(ValueProblem, match=words):
+    with pytest.raises(InvalidValue, match=words):
         Told(**run)
 
 
@@ -291,7 +291,7 @@ def test_a_server_that_cannot_say_that_it_started_is_up_when_its_last_kill_is_ov
     told.fault("ok", "stop", [], "f2")
     told("n1", "info", "state", {"role": "LOOKING"})
     assert told.majority == "n1 n2 n3"
-    assert told.world.conditions.stopped_by_themselves == []
+    assert told.world.fault_state.stopped_by_themselves == []
 
 
 def test_a_server_is_fit_from_its_first_report_not_from_its_start() -> None:

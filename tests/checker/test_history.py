@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.checker.history import History, HistoryError, Op, Ordered, Writer, decode, encode, ordered, read
+from onethrone.checker.history import History, HistoryError, Op, ReorderBuffer, Writer, decode, encode, ordered, read
 from onethrone.checker.history.ordering import TOGETHER
 from onethrone.checker.history.reader import open_file
 
@@ -236,7 +236,7 @@ def test_a_report_learned_late_from_another_stream_of_a_host_is_put_in_its_place
 
 
 def test_an_op_that_comes_after_the_window_is_told_late() -> None:
-    order = Ordered(window_ns=10)
+    order = ReorderBuffer(window_ns=10)
     out = []
     for op in (host_op(0, 0), host_op(1, 20), host_op(2, 40), host_op(3, 5)):
         order.push(op)
@@ -247,7 +247,7 @@ def test_an_op_that_comes_after_the_window_is_told_late() -> None:
 
 
 def test_the_window_holds_a_bounded_number_of_ops() -> None:
-    order = Ordered(ops_max=10)
+    order = ReorderBuffer(ops_max=10)
     held = []
     for i in range(1000):
         order.push(host_op(i, i))

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker import routing, silence
-from onethrone.checker.history import HistoryError, Op, Ordered, Writer, encode, ordering, read, reader
+from onethrone.checker import dispatch, tcp_backoff
+from onethrone.checker.history import HistoryError, Op, ReorderBuffer, Writer, encode, ordering, read, reader
 from onethrone.checker.promises import stepping_down
 from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.verdict import check
@@ -27,7 +27,7 @@ def test_late_leaders_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: 
 
 
 def test_ops_that_were_given_out_are_dropped() -> None:
-    order = Ordered(window_ns=1)
+    order = ReorderBuffer(window_ns=1)
     for index in range(3 * ordering.TOGETHER):
         order.push(Op(index, index, "n1", "info", "state"))
     order.pop_ready()
@@ -66,15 +66,15 @@ def test_a_group_that_is_made_minutes_later_knows_what_its_servers_started_with(
     told_of({"early": HOSTS}, story).tell("controller", "info", "group", {"group": "late", "members": HOSTS}, at=201)
     story.end(at=202)
     at_once = story.check(tmp_path).to_dict()
-    monkeypatch.setattr(routing, "TOGETHER", 1)
+    monkeypatch.setattr(dispatch, "TOGETHER", 1)
     assert story.check(tmp_path).to_dict() == at_once
 
 
 def test_notes_on_silent_connections_are_limited() -> None:
-    found = silence.Silence()
-    for _ in range(2 * silence.NOTES_MAX):
+    found = tcp_backoff.Silence()
+    for _ in range(2 * tcp_backoff.NOTES_MAX):
         found.look(Op(1, 1, "nemesis", "ok", "partition", {"evidence": {"n1": {"silent_ms": {"a:1": 9000}}}}))
-    assert len(found.notes) == silence.NOTES_MAX
+    assert len(found.notes) == tcp_backoff.NOTES_MAX
 
 
 def test_notes_on_missing_lines_are_limited(tmp_path: Path) -> None:

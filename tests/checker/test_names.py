@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker import names
+from onethrone.checker import catalog
 from onethrone.checker.effects import ON_HOSTS
+from onethrone.checker.inconclusive import Happened
 from onethrone.checker.summary import summarize
-from onethrone.checker.vacuity import Happened
 from onethrone.checker.verdict import check
 from onethrone.nemesis.faults import KINDS
 from tests.checker.story import Story, good
@@ -21,8 +21,8 @@ HISTORIES = ROOT / "tests" / "histories"
 
 
 def test_results_come_with_safety_first(tmp_path: Path) -> None:
-    assert tuple(good().check(tmp_path).to_dict()["results"]) == names.ORDER
-    assert names.ORDER.index("unique-leader") < names.ORDER.index("convergence")
+    assert tuple(good().check(tmp_path).to_dict()["results"]) == catalog.PROMISE_NAMES
+    assert catalog.PROMISE_NAMES.index("unique-leader") < catalog.PROMISE_NAMES.index("convergence")
 
 
 def both_broken() -> Story:
@@ -44,7 +44,7 @@ def test_the_summary_names_the_first_violation_of_safety_although_liveness_broke
     verdict = both_broken().check(tmp_path)
     assert {*verdict.broken} >= {"unique-leader", "convergence"}
     assert verdict.violations[0].promise == "convergence"
-    first = next(v for v in verdict.violations if v.promise in names.SAFETY)
+    first = next(v for v in verdict.violations if v.promise in catalog.SAFETY)
     assert verdict.summary.startswith("Invalid: unique-leader")
     assert f"; {first.promise} first at {first.time / 1e9:g} s: {first.message}." in verdict.summary
 
@@ -70,23 +70,27 @@ def test_a_system_that_0_1_could_not_judge_by_best_history_is_judged_by_neither_
 )
 def test_what_leaders_show_and_what_clients_saw_are_judged_and_counted_by_themselves(history: str, broken: str) -> None:
     results = {result.name: result for result in check(HISTORIES / f"{history}.jsonl").results}
-    parts = {name: results[name] for name in names.RENAMED["best-history"]}
+    parts = {name: results[name] for name in catalog.RENAMED["best-history"]}
     assert {name for name, result in parts.items() if result.valid is False} == {broken}
     assert {name: result.violation_count for name, result in parts.items() if result.violation_count} == {broken: 1}
     assert parts["leader-history"].stats.keys().isdisjoint(parts["durability"].stats)
 
 
 def test_an_old_name_means_each_promise_that_it_became() -> None:
-    assert names.current(["evidence", "best-history", "durability"]) == ("evidence", "leader-history", "durability")
-    assert "best-history" in names.PromiseNames(["epochs", "durability"])
-    assert "best-history" not in names.PromiseNames(["epochs"])
-    assert "epochs" in names.PromiseNames(["epochs"])
-    assert {names.family(name) for name in names.RENAMED["best-history"]} == {"best-history"}
-    assert names.family("epochs") == "epochs"
+    assert catalog.current_names(["evidence", "best-history", "durability"]) == (
+        "evidence",
+        "leader-history",
+        "durability",
+    )
+    assert "best-history" in catalog.PromiseNames(["epochs", "durability"])
+    assert "best-history" not in catalog.PromiseNames(["epochs"])
+    assert "epochs" in catalog.PromiseNames(["epochs"])
+    assert {catalog.legacy_name(name) for name in catalog.RENAMED["best-history"]} == {"best-history"}
+    assert catalog.legacy_name("epochs") == "epochs"
 
 
 def test_the_examples_of_the_names_are_true() -> None:
-    assert doctest.testmod(names, raise_on_error=True).attempted == 2
+    assert doctest.testmod(catalog, raise_on_error=True).attempted == 2
 
 
 def strings(file: Path) -> set[str]:

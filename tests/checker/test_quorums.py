@@ -40,4 +40,4 @@ def test_as_many_voters_may_be_missing_as_leave_a_quorum_whichever_they_are(both
     def holds(missing: int) -> bool:
         return all(ensemble.is_quorum(voters - set(gone)) for gone in combinations(voters, missing))
 
-    assert quorum.spared() == max(missing for missing in range(len(voters) + 1) if holds(missing))
+    assert quorum.tolerated_failures() == max(missing for missing in range(len(voters) + 1) if holds(missing))

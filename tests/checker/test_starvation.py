@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 import onethrone.checker.excuses
+from onethrone.checker.schema import Recovered
 from onethrone.checker.verdict import Verdict, check
-from onethrone.checker.vocabulary import Recovered
 from tests.checker.comparison import in_words
 from tests.checker.story import CONVERGENCE_S, STEPPING_DOWN_S, Story, cut, good
 

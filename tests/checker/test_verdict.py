@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-import onethrone.checker.availability
+import onethrone.checker.cluster_state
 import onethrone.checker.effects
+import onethrone.checker.intervals
 import onethrone.checker.promises.convergence
 import onethrone.checker.promises.durability
 import onethrone.checker.promises.epochs
@@ -21,15 +22,14 @@ import onethrone.checker.promises.stepping_down
 import onethrone.checker.promises.stored
 import onethrone.checker.promises.unique_leader
 import onethrone.checker.promises.votes
-import onethrone.checker.spells
-from onethrone.checker import names
-from onethrone.checker.groups import combine
+from onethrone.checker import catalog
+from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.group_results import combine
 from onethrone.checker.history import HistoryError, read
-from onethrone.checker.promises.base import VIOLATIONS_MAX, Valid
-from onethrone.checker.routing import Routing
+from onethrone.checker.inconclusive import find_horizon
+from onethrone.checker.results import VIOLATIONS_MAX, Valid
 from onethrone.checker.servers import FOR_EVER
-from onethrone.checker.vacuity import knowledge_ends
-from onethrone.checker.verdict import Verdict, check, conclude
+from onethrone.checker.verdict import Verdict, build_verdict, check
 from tests.checker.story import Story, cut, good
 
 HISTORIES = Path(__file__).parent.parent / "histories"
@@ -52,7 +52,7 @@ def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
 def test_results_json_says_valid_in_the_words_of_the_design(tmp_path: Path) -> None:
     value = json.loads(good().check(tmp_path).to_json())
     assert value["valid"] is True
-    assert value["results"].keys() == set(names.ORDER)
+    assert value["results"].keys() == set(catalog.PROMISE_NAMES)
     assert json.loads(check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").to_json())["valid"] is False
     assert json.loads(check(HISTORIES / "unknown-cut-off.jsonl").to_json())["valid"] == "unknown"
 
@@ -240,13 +240,13 @@ RULES: dict[str, tuple[Any, str, Any]] = {
         nothing,
     ),
     "bad-one-server-never-joins": (
-        onethrone.checker.spells.Spells,
+        onethrone.checker.intervals.Spells,
         "may_have_converged",
         lambda _, members, since, until: [(since, 0, FOR_EVER, None)],
     ),
     "bad-throne-empties-without-a-fault": (onethrone.checker.promises.convergence.Convergence, "_judge", nothing),
     "bad-leader-without-quorum-stays": (
-        onethrone.checker.availability.Availability,
+        onethrone.checker.cluster_state.ClusterState,
         "may_have_quorum",
         lambda *_: True,
     ),
@@ -289,16 +289,16 @@ def test_every_bad_history_has_a_rule_to_take_out() -> None:
 def test_the_verdict_does_not_depend_on_how_many_ops_come_at_a_time(
     name: str, together: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("onethrone.checker.routing.TOGETHER", together)
+    monkeypatch.setattr("onethrone.checker.dispatch.TOGETHER", together)
     path = HISTORIES / f"{name}.jsonl"
     verdicts = []
     for at_a_time in (1, 3, 7, 1000):
         history = read(path)
         ops = list(history)
-        routing = Routing(knowledge_ends(history))
+        routing = Dispatcher(find_horizon(history))
         for begin in range(0, len(ops), at_a_time):
             routing.feed(copy.deepcopy(ops[begin : begin + at_a_time]))
-        verdicts.append(conclude(routing, history, history).to_dict())
+        verdicts.append(build_verdict(routing, history, history).to_dict())
     assert all(verdict == verdicts[0] for verdict in verdicts)
 
 

@@ -25,7 +25,7 @@ DEADLINE_S = 600
 
 def p4394(verdict: Verdict) -> bool:
     """Synchronization failed, and the log on some server's disk is out of order."""
-    found = {one.signature for one in verdict.complaints}
+    found = {one.signature for one in verdict.reported_errors}
     return {"NullPointerException in Learner.syncWithLeader", OUT_OF_ORDER} <= found
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.names import CODES
+from onethrone.checker.catalog import CODES
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.journal import CampaignJournal, Job
 from onethrone.harness.campaign.outcome import CountedOutcome, Failure, save

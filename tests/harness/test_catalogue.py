@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker import names
-from onethrone.checker.vacuity import NO_FAULT
+from onethrone.checker import catalog
+from onethrone.checker.inconclusive import NO_FAULT
 from onethrone.harness import UsageError
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.shrink import case_file
@@ -56,7 +56,7 @@ def test_the_catalogue_holds_safety_and_liveness_and_an_origin_for_each() -> Non
     assert len(catalogue) >= 30
     assert all(bug.origin and bug.description.endswith(".") for bug in catalogue)
     promises = {bug.promise for bug in catalogue}
-    assert promises == {*names.SAFETY, *names.LIVENESS}
+    assert promises == {*catalog.SAFETY, *catalog.LIVENESS}
 
 
 def test_the_page_of_bugs_is_what_the_code_makes() -> None:

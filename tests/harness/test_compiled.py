@@ -136,7 +136,7 @@ from onethrone.harness.cli import main
 try:
     main()
 finally:
-    print(sys.modules["onethrone.checker.routing"].__file__[-3:], file=sys.stderr)
+    print(sys.modules["onethrone.checker.dispatch"].__file__[-3:], file=sys.stderr)
 """
     history = Path(__file__).parents[1] / "histories" / "bad-two-leaders-in-one-epoch.jsonl"
     words = [sys.executable, "-c", code, "check", "--json", str(history)]

@@ -18,8 +18,8 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import Op, ordered, read
+from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict, check
-from onethrone.checker.vocabulary import RunOp
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.host_clock import WallClock
 from onethrone.harness.hosts.injector_client import Injector

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from onethrone.checker.history import Op, Ordered
+from onethrone.checker.history import Op, ReorderBuffer
 from onethrone.harness.runs.line_order import LineOrder
 
 MS = 1_000_000
@@ -14,7 +14,7 @@ MS = 1_000_000
 @given(st.lists(st.tuples(st.integers(0, 50), st.integers(-20, 20)), max_size=10))
 @example([(27, 6), (46, 3), (33, -1)])  # of NATS: a line, the stop, and a last line that made a good run unknown
 def test_lines_that_come_after_later_reports_are_sorted_as_the_host_wrote_them(reports: list[tuple[int, int]]) -> None:
-    lines, history = LineOrder(), Ordered()
+    lines, history = LineOrder(), ReorderBuffer()
     for index, (true_ms, off_ms) in enumerate(reports):
         time, error = lines.placed(true_ms * MS, (true_ms + off_ms) * MS, 20 * MS)
         assert abs(time - true_ms * MS) <= error

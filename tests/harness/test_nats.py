@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.reported_errors import in_words
+from onethrone.checker.reported_errors import describe_count
 from onethrone.harness import UsageError
 from onethrone.harness.systems import pypi, registry
 from onethrone.harness.systems.base import (
@@ -230,7 +230,7 @@ def test_two_servers_that_send_messages_as_leaders_of_one_term_are_named(tmp_pat
     assert isinstance(life, Inspected)
     [(host, complaint)] = life.inspect({host: tmp_path / host for host in heard})
     assert (host, complaint.line) == ("n2", "n2 and n3 sent messages as leaders of S1 in term 2")
-    assert in_words(2, complaint.signature) == "2 second leaders in a term on the wire"
+    assert describe_count(2, complaint.signature) == "2 second leaders in a term on the wire"
     assert tap.leader_of("$NRG.AE.S1", b"short") is None
 
 

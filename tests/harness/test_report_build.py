@@ -12,12 +12,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from onethrone.checker.availability import Availability
-from onethrone.checker.conversion import typed
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import ordered, read
+from onethrone.checker.parsing import parse_value
 from onethrone.checker.promises.convergence import bound_ns
+from onethrone.checker.schema import EnsembleSettings, RunOp
 from onethrone.checker.verdict import check
-from onethrone.checker.vocabulary import EnsembleSettings, RunOp
 from onethrone.harness.replay.messages import Exchange, Refusal
 from onethrone.harness.report import history_lines as ops
 from onethrone.harness.report import messages
@@ -323,11 +323,11 @@ def test_who_hears_whom_and_the_majority_are_at_every_instant_what_the_checkers_
     compared = 0
     ops = [op for op in ordered(read(path)) if not isinstance(op.process, int)]
     for op, after in zip(ops, [*ops[1:], None], strict=True):
-        if not typed(op, run):
+        if not parse_value(op, run):
             continue
         if isinstance(op.value, RunOp):
             run = op.value
-            world = Availability(run)
+            world = ClusterState(run)
             continue
         assert world is not None
         world.feed(op)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from onethrone.checker.catalog import LIVENESS, SAFETY
 from onethrone.checker.history import Op
-from onethrone.checker.names import LIVENESS, SAFETY
 from onethrone.harness.report.build import build
 from onethrone.harness.report.causes import Causes
 from onethrone.harness.report.faults import FaultRow

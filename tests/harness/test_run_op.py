@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.promises import convergence, stepping_down
-from onethrone.checker.vocabulary import RunOp
+from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from onethrone.checker.catalog import CODES
 from onethrone.checker.history import Op
-from onethrone.checker.names import CODES
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import follow

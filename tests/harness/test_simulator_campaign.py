@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 
-from onethrone.checker.promises.base import Valid
+from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.cli import options
 from onethrone.harness.simulator import sweep

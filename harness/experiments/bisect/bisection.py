@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON, why_no_json
+from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
@@ -158,8 +158,8 @@ def load(folder: Path) -> Bisection:
         return msgspec.json.decode(files.read(file), type=Bisection)
     except OSError as error:
         raise UsageError(f"{file}: there is no bisection to go on with: {error.strerror}") from None
-    except NO_JSON as error:
-        raise UsageError(f"{file}: it is damaged, so begin a new bisection: {why_no_json(error)}") from None
+    except JSON_ERRORS as error:
+        raise UsageError(f"{file}: it is damaged, so begin a new bisection: {describe_json_error(error)}") from None
 
 
 def table(found: Bisection) -> str:

@@ -13,8 +13,8 @@ from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON, why_no_json
-from onethrone.checker.promises.base import Valid
+from onethrone.checker.history import JSON_ERRORS, describe_json_error
+from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.experiments.failover.ranks import quantile
@@ -172,8 +172,8 @@ def load(path: Path, where: str = "") -> Failover:
         return _decoder.decode(files.read(file))
     except OSError as error:
         why = error.strerror or "cannot be read"
-    except NO_JSON as error:
-        why = f"this is not a {FILE}, or it is damaged: {why_no_json(error)}"
+    except JSON_ERRORS as error:
+        why = f"this is not a {FILE}, or it is damaged: {describe_json_error(error)}"
     raise UsageError(f"{file}: {why}", where=where, remedy=f"`onethrone failover` writes a {FILE}.")
 
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON, HistoryError
+from onethrone.checker.history import JSON_ERRORS, HistoryError
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError
 from onethrone.harness.common import files
@@ -195,7 +195,7 @@ class Measurement:
 
     def _verdict(self, run: RunFolder) -> _RunVerdict | None:
         """The verdict on a run.  One that was killed before it had any is judged now; None: it left no history."""
-        with suppress(OSError, *NO_JSON):
+        with suppress(OSError, *JSON_ERRORS):
             return msgspec.json.decode(files.read(run.verdict), type=_RunVerdict)
         with suppress(HistoryError):
             verdict = judge(run, Progress(quiet=True)).verdict

@@ -7,7 +7,7 @@ The model.  A round goes from the start of one fault to that of the next.  Two l
     writes    || || | || |                           | || || | || | || | || ||    || | ||     without writes: c
                           |<----------- c ---------->|
 
-*   *Without a leader* is the longest such time in the account of time (`checker.account`).  It ends when a quorum
+*   *Without a leader* is the longest such time in the account of time (`checker.time_account`).  It ends when a quorum
     follows a leader.  Where the fault itself takes the leader or its quorum, it begins when the first host began the
     fault.  A round in which the leader was not lost has 0.
 *   *Without writes* is the longest time between two acknowledged writes, of all clients together.  Some time passes
@@ -29,12 +29,12 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from onethrone.checker.account import Account
-from onethrone.checker.availability import Availability
-from onethrone.checker.conversion import typed
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import HistoryError, Op, ordered, read
+from onethrone.checker.parsing import parse_value
 from onethrone.checker.promises.convergence import bound_ns
-from onethrone.checker.vocabulary import End, FaultOp, Phase, RunOp, Started, ValueProblem
+from onethrone.checker.schema import End, FaultOp, InvalidValue, Phase, RunOp, Started
+from onethrone.checker.time_account import TimeAccount
 from onethrone.harness.results.groups import of_measured_group
 
 QUIET_NS = 1_000_000_000
@@ -99,7 +99,7 @@ def read_rounds(folder: Path) -> RunRounds:
     """The rounds of a run that were over when its history ended.  Raises HistoryError."""
     try:
         return rounds_of(read(folder), folder.name)
-    except (ValueProblem, msgspec.ValidationError) as problem:
+    except (InvalidValue, msgspec.ValidationError) as problem:
         raise HistoryError(folder, None, str(problem)) from None
 
 
@@ -118,8 +118,8 @@ class _RoundsReader:
         self._name = name
         self._version = ""
         self._run: RunOp | None = None
-        self._world: Availability
-        self._account: Account
+        self._world: ClusterState
+        self._account: TimeAccount
         self._writes: list[int] = []
         """When each was acknowledged."""
         self._open: _Open | None = None
@@ -134,16 +134,16 @@ class _RoundsReader:
             return
         raw = op.value or {}
         try:
-            if not typed(op, self._run):
+            if not parse_value(op, self._run):
                 return
-        except ValueProblem:
+        except InvalidValue:
             if self._run is None:
                 raise
             return  # the checkers say what is wrong with it
         value = op.value
         if type(value) is RunOp:
-            self._run, self._world = value, Availability(value)
-            self._account = Account(self._world, record=True)
+            self._run, self._world = value, ClusterState(value)
+            self._account = TimeAccount(self._world, record=True)
             return
         if type(value) is FaultOp and value.step == "start" and op.type == "invoke":
             self._close(op.time)
@@ -161,7 +161,7 @@ class _RoundsReader:
 
     def _look(self, round_: _Open, op: Op, raw: dict[str, Any]) -> None:
         """What the op means for the round."""
-        round_.starved |= self._world.conditions.starvation.now != 0
+        round_.starved |= self._world.fault_state.starvation.now != 0
         if type(op.value) is FaultOp and op.value.step == "start" and op.type == "ok":
             round_.verified, round_.answered = bool(raw.get("evidence")), op.time
             round_.began = min((msgspec.convert(raw, _FaultAim).began or {}).values(), default=round_.began)

@@ -71,7 +71,7 @@ class GuidedSearch:
             drawn = self._made < DRAWN_FIRST or self._made % DRAWN_EVERY == 0
             self._made += 1
             recipe, run = self._drawn() if drawn else self._short()
-            if drawn or run.valid is False or not run.verdict.lacks_only_a_fault:
+            if drawn or run.valid is False or not run.verdict.lacks_only_faults:
                 yield recipe, run
 
     def _drawn(self) -> tuple[RunRecipe, SimulatedRun]:

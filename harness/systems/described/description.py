@@ -34,7 +34,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from onethrone.checker.names import ORDER, REPORTED
+from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness.common import durations
 from onethrone.harness.common.problems import Problem
 from onethrone.harness.plan import toml
@@ -166,8 +166,10 @@ def _wrong(found: Description, document: dict[str, Any]) -> Iterator[Problem]:
 
 def _wrong_claims(found: Description) -> Iterator[Problem]:
     for promise, claim in found.claims.items():
-        if promise in ORDER and promise not in CLAIMABLE:
-            why = "is never judged" if promise in REPORTED else "needs a plug-in: a file cannot say what it rests on"
+        if promise in PROMISE_NAMES and promise not in CLAIMABLE:
+            why = (
+                "is never judged" if promise in MEASURED_ONLY else "needs a plug-in: a file cannot say what it rests on"
+            )
             yield Problem("claims", promise, why)
         elif promise not in CLAIMABLE:
             yield Problem("claims", promise, f"there is no such promise{toml.did_you_mean(promise, CLAIMABLE)}")

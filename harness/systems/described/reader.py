@@ -20,7 +20,7 @@ from typing import Annotated, TypedDict
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.base import (
     Complaint,
     GrantedEpoch,
@@ -97,7 +97,7 @@ class DescribedLog:
         if mark:
             try:
                 yield from self._event(msgspec.json.decode(ours, type=_OwnLine))
-            except (*NO_JSON, KeyError):
+            except (*JSON_ERRORS, KeyError):
                 yield Unreadable(line[:LINE_MAX], "it was damaged by what the server printed into it")
 
     def unwrap(self, line: str) -> str:
@@ -107,7 +107,7 @@ class DescribedLog:
             return printed
         try:
             return msgspec.json.decode(ours, type=_OwnLine).get("answer") or ""
-        except NO_JSON:
+        except JSON_ERRORS:
             return ""
 
     def _event(self, event: _OwnLine) -> Iterator[Statement]:

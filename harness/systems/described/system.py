@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.checker.names import ORDER, REPORTED
+from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness import UsageError
 from onethrone.harness.systems.base import Claim, Command, Ensemble, Profile, ServerPort, System
 from onethrone.harness.systems.described import commands_on_host
@@ -81,7 +81,7 @@ class Described:
             ports.append(ServerPort(said.clients.port, peers=False))
         return Profile(
             said.name,
-            tuple(self._claim(promise) for promise in ORDER if promise not in REPORTED),
+            tuple(self._claim(promise) for promise in PROMISE_NAMES if promise not in MEASURED_ONLY),
             detect_s=said.detect_s,
             epoch_word=said.epoch_word,
             ports=tuple(ports),

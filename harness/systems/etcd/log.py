@@ -36,7 +36,7 @@ from datetime import datetime
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.base import Complaint, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
 from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
 
@@ -84,7 +84,7 @@ class EtcdLog:
         try:
             logged = _decoder.decode(line)
             self._at = HostTime(wall_ns=_wall_ns(logged.ts) + 500_000, error_ns=500_000)
-        except NO_JSON:
+        except JSON_ERRORS:
             yield Unreadable(line[:LINE_MAX], "it is not a line of etcd's log")
             return
         if logged.level in _COMPLAIN:

@@ -14,7 +14,7 @@ from typing import Literal
 
 import msgspec
 
-from onethrone.checker.history import NO_JSON
+from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.base import (
     Complaint,
     GrantedEpoch,
@@ -55,7 +55,7 @@ class PySyncObjEvents:
     def read(self, line: str) -> Iterator[Statement]:
         try:
             event = _decoder.decode(line)
-        except NO_JSON as error:
+        except JSON_ERRORS as error:
             yield Unreadable(line[:LINE_MAX], str(error))
             return
         at = HostTime(event.at)

@@ -352,7 +352,7 @@ class ZooKeeperLog:
         ours = None if self._vote is None else self._vote["leader"]
         if role == "LEADING":
             self._leader = self._sid
-        elif ours is not None and self._quorum.of(sid for sid, v in self._votes.items() if v["leader"] == ours):
+        elif ours is not None and self._quorum.is_quorum(sid for sid, v in self._votes.items() if v["leader"] == ours):
             self._leader = ours
         elif leading:
             self._leader = leading[-1]
@@ -375,7 +375,7 @@ class ZooKeeperLog:
             return
         self._current = epoch
         acknowledged = (self._sid, *map(int, self._acks))
-        if not self._established and (self._quorum_logged or self._quorum.of(acknowledged)):
+        if not self._established and (self._quorum_logged or self._quorum.is_quorum(acknowledged)):
             self._established = True
             self._evidence = {
                 "votes": sorted(self._votes_for_us()),

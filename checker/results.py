@@ -6,8 +6,8 @@ from typing import Any, Literal, Protocol, TypeGuard
 
 import msgspec
 
+from onethrone.checker.catalog import CODES, Severity
 from onethrone.checker.history import Op
-from onethrone.checker.names import CODES, Severity
 
 Valid = bool | Literal["unknown"]
 
@@ -35,7 +35,7 @@ class Violation(msgspec.Struct, omit_defaults=True):
     until: int | None = None
     """Of liveness, until when what was due is known not to have happened, in nanoseconds of the run."""
     code: str = ""
-    """A key of `checker.names.CODES`; empty in older results."""
+    """A key of `checker.catalog.CODES`; empty in older results."""
     severity: Severity | None = None
     group: str | None = None
     """None in a run without groups, and for a promise of the whole run."""
@@ -96,7 +96,7 @@ class Result(msgspec.Struct):
 
 
 EVERY_STATE, OF_LEADERS, OF_MEMORY, OF_THE_WORLD = "every", "of leaders", "of memory", "of the world"
-"""Which `state` reports concern a promise: `checker.judging` says what each means."""
+"""Which `state` reports concern a promise: `checker.dispatch` says what each means."""
 
 
 class Promise(Protocol):
@@ -114,7 +114,7 @@ class Promise(Protocol):
 class OfReports(Promise, Protocol):
     """A promise about what servers, nemesis and controller report, in the order in which it happened.
 
-    It reads the world (`checker.availability`), which has taken each op before the promise does.
+    It reads the world (`checker.cluster_state`), which has taken each op before the promise does.
     """
 
     takes: tuple[type, ...]

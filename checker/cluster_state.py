@@ -1,6 +1,6 @@
 """The world of one group at an instant, as the history knows it: who is fit, who leads, and who has to have a leader.
 
-The model.  The world is made of the run's conditions (`checker.conditions`), which all groups share, and of the states
+The model.  The world is made of the run's conditions (`checker.fault_state`), which all groups share, and of the states
 that the group's servers reported last (`checker.servers`).
 
 A server is *fit* while it runs, its state is known, and no possible effect on it says otherwise.  A server *boots* from
@@ -11,7 +11,7 @@ whoever leads, as far as anybody knows.
 
 The time of a host's report has an error bound.  `settled` is the latest instant at which all that matters has surely
 happened: a window that opens now opens then, and a window that an op closes was over at `op.earliest`.  A state is
-*possibly current* from the earliest time of its report to the latest time of what ended it (`checker.spells`).
+*possibly current* from the earliest time of its report to the latest time of what ended it (`checker.intervals`).
 
 Example: a partition cuts n1 off; n2 and n3 have to have a leader from the moment when it is surely there:
 
@@ -25,13 +25,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Any
 
-from onethrone.checker.conditions import Conditions
 from onethrone.checker.effects import Atom
-from onethrone.checker.electorate import Electorate
+from onethrone.checker.fault_state import Conditions
 from onethrone.checker.history import Op, Process
-from onethrone.checker.servers import FOR_EVER, Servers, Serves, agree
-from onethrone.checker.spells import Spells
-from onethrone.checker.vocabulary import OnDisk, RunOp, State
+from onethrone.checker.intervals import Spells
+from onethrone.checker.majority import Electorate
+from onethrone.checker.schema import OnDisk, RunOp, State
+from onethrone.checker.servers import FOR_EVER, Servers, Serves, may_follow
 
 
 class _HeardUntil:
@@ -46,14 +46,14 @@ class _HeardUntil:
         """The latest time of its last state, unless a start or a stop has followed that."""
 
 
-class Availability(Servers):
+class ClusterState(Servers):
     """Feed it every op of controller, nemesis and servers, in order and with typed values, before the checkers."""
 
     def __init__(self, run: RunOp, knowledge_ends: int = FOR_EVER, created: int | None = None) -> None:
         """`created`: for one of a run's many groups, the run time, in ns, at which it was made."""
         hosts = run.ensemble
-        self.conditions = Conditions(run)
-        super().__init__(run, self.conditions.running, dict.fromkeys(hosts), dict.fromkeys(hosts), {})
+        self.fault_state = Conditions(run)
+        super().__init__(run, self.fault_state.running, dict.fromkeys(hosts), dict.fromkeys(hosts), {})
         self.knowledge_ends = knowledge_ends
         """Run time, in ns, after which silence proves nothing (the end of a history that was cut)."""
         self.lines_missing = 0
@@ -74,7 +74,7 @@ class Availability(Servers):
         """The hosts that take part in the group."""
         self.known = 0
         """The hosts whose servers run in a known state."""
-        self.situation = self.electorate.situation(self.conditions, 0, 0, self.effects.downs, 0)
+        self.situation = self.electorate.situation(self.fault_state, 0, 0, self.effects.downs, 0)
         self.joined: Op | None = None
         """The last `state` of a server that had no known state before it."""
         self.error_ns = 0
@@ -93,9 +93,9 @@ class Availability(Servers):
         self._heard: dict[Process, _HeardUntil] = {host: _HeardUntil() for host in hosts}
         self._in_words: tuple[int, frozenset[Atom]] = (0, frozenset())
 
-    def share(self, conditions: Conditions) -> None:
+    def share(self, fault_state: Conditions) -> None:
         """From now on the caller feeds these conditions, and calls `take_picture` before and `follow` after that."""
-        self.conditions, self.running = conditions, conditions.running
+        self.fault_state, self.running = fault_state, fault_state.running
 
     # ---- what happens ----
 
@@ -104,7 +104,7 @@ class Availability(Servers):
             self.feed_state(op, op.value)
         else:
             self.take_picture(op)
-            self.follow(op, type(op.value) is not OnDisk and self.conditions.feed(op))
+            self.follow(op, type(op.value) is not OnDisk and self.fault_state.feed(op))
 
     def take_picture(self, op: Op) -> None:
         """Leaves a picture in `before`, if one is due before this op."""
@@ -127,8 +127,8 @@ class Availability(Servers):
             if op.f in ("started", "stopped"):
                 heard.last_state = -FOR_EVER
         if changed:
-            self._unheard &= self.conditions.unheard
-            if lost := self.known & self.conditions.stateless:
+            self._unheard &= self.fault_state.unheard
+            if lost := self.known & self.fault_state.stateless:
                 self.known ^= lost
                 for host in self.effects.hosts_down(lost):
                     self.states[host] = None
@@ -195,25 +195,27 @@ class Availability(Servers):
         followers.pop(host, None)
         for leader in followers:
             lead = self.serves[leader]
-            follows = serves is not None and lead is not None and agree(serves, lead)
+            follows = serves is not None and lead is not None and may_follow(serves, lead)
             followers[leader] = followers[leader] | down[host] if follows else followers[leader] & ~down[host]
         if leads and serves is not None:
-            followers[host] = sum([down[h] for h, own in self.serves.items() if own is not None and agree(own, serves)])
+            followers[host] = sum(
+                [down[h] for h, own in self.serves.items() if own is not None and may_follow(own, serves)]
+            )
 
     def _look(self) -> None:
         self.revision += 1
-        silent = self.servers & ~(self.known | self.conditions.sure)
+        silent = self.servers & ~(self.known | self.fault_state.sure)
         self.situation = situation = self.electorate.situation(
-            self.conditions, self.known, self.situation.crashed, self._unheard, silent and self._may_be_back(silent)
+            self.fault_state, self.known, self.situation.crashed, self._unheard, silent and self._may_be_back(silent)
         )
-        self._once_fit |= situation.fit & ~self.conditions.starvation.now
+        self._once_fit |= situation.fit & ~self.fault_state.starvation.now
         self.majority = situation.majority
 
     def _may_be_back(self, hosts: int) -> int:
         """A clock error can sort the reports of a restarted server ahead of its kill, which then erases its state."""
         back = 0
         for host in self.effects.hosts_down(hosts):
-            if self._heard[host].last_state >= self.conditions.released_at.get(host, FOR_EVER):
+            if self._heard[host].last_state >= self.fault_state.released_at.get(host, FOR_EVER):
                 back |= self.effects.down[host]
         return back
 
@@ -222,25 +224,25 @@ class Availability(Servers):
     @property
     def possible(self) -> frozenset[Atom]:
         """The effects that may be in force."""
-        if self._in_words[0] != self.conditions.possible:
-            self._in_words = (self.conditions.possible, self.effects.atoms(self.conditions.possible))
+        if self._in_words[0] != self.fault_state.possible:
+            self._in_words = (self.fault_state.possible, self.effects.atoms(self.fault_state.possible))
         return self._in_words[1]
 
     @property
     def sure(self) -> frozenset[Atom]:
         """The effects that are surely in force."""
-        return self.effects.atoms(self.conditions.sure)
+        return self.effects.atoms(self.fault_state.sure)
 
     @property
     def events(self) -> int:
         """Rises with each op that may end a span, except the nemesis's `invoke` and `fail`."""
-        return self.conditions.events + self._joins
+        return self.fault_state.events + self._joins
 
     @property
     def end(self) -> int:
         """The run time, in ns, up to which what no op has ended is known to last."""
         reported = max(heard.not_before for heard in self._heard.values())
-        return min(self.now, max(self.conditions.ended, self.conditions.last_step, reported))
+        return min(self.now, max(self.fault_state.ended, self.fault_state.last_step, reported))
 
     def earliest(self, op: Op) -> int:
         """The run time, in ns, before which a report did not happen: it came after its server's earlier states."""
@@ -254,20 +256,22 @@ class Availability(Servers):
     def settled(self, op: Op, hosts: Iterable[str]) -> int:
         """The run time, in ns, by which all this has surely happened: `op`, what the nemesis did, what these hosts
         reported, and the stop of each other voter that is down by its own word alone."""
-        conditions = self.conditions
-        time = max(op.latest, conditions.last_step)
+        fault_state = self.fault_state
+        time = max(op.latest, fault_state.last_step)
         for host in hosts:
             time = max(time, self._heard[host].settled)
-        return time if conditions.last_stop <= time else max(time, conditions.stopped_by(self.electorate.voters))
+        return time if fault_state.last_stop <= time else max(time, fault_state.stopped_by(self.electorate.voters))
 
     def overtakes_a_stop(self, op: Op, since: int) -> bool:
         """Whether `op` may have given something back before the stop of a voter that is sorted ahead of it.  What seems
         to last from `since` on, in ns, may then have had a break between the two."""
-        conditions = self.conditions
-        if conditions.last_stop <= since or conditions.last_stop <= op.earliest:
+        fault_state = self.fault_state
+        if fault_state.last_stop <= since or fault_state.last_stop <= op.earliest:
             return False
         gives_back = op.value.step in ("change", "stop") if op.process == "nemesis" else self.interrupts(op, ())
-        return gives_back and conditions.stopped_by(self.electorate.voters & conditions.gone) > max(since, op.earliest)
+        return gives_back and fault_state.stopped_by(self.electorate.voters & fault_state.gone) > max(
+            since, op.earliest
+        )
 
     def interrupts(self, op: Op, hosts: Collection[str]) -> bool:
         """Whether this is a report that may end the situation of these hosts: who is fit, and who can talk to them."""
@@ -278,14 +282,14 @@ class Availability(Servers):
 
     def may_have_quorum(self, host: str, others: int = -1) -> bool:
         """Whether `host` holds a quorum with those of the other voters that may still be talking with it."""
-        situation, conditions = self.situation, self.conditions
+        situation, fault_state = self.situation, self.fault_state
         silent = situation.gone
         if not self._reports_followers or self.run.complete_reports is False:  # a follower may then work unreported
-            silent &= conditions.gone
+            silent &= fault_state.gone
         key = (host, silent | ~others)
         quorate = situation.quorate.get(key)
         if quorate is None:
-            quorate = situation.quorate[key] = self.electorate.may_have_quorum(conditions.sure, key[1], host)
+            quorate = situation.quorate[key] = self.electorate.may_have_quorum(fault_state.sure, key[1], host)
         return quorate
 
     def converged(self, without: int = 0) -> bool:
@@ -305,7 +309,7 @@ class Availability(Servers):
         Where `convergence` is not judged, the system may not report followers.  There every voter that runs counts.
         """
         for leader, followers in self.followers.items():
-            runs = not self.conditions.gone & self.effects.down[leader]
+            runs = not self.fault_state.gone & self.effects.down[leader]
             if runs and self.may_have_quorum(leader, followers if self._reports_followers else -1):
                 return True
         return False
@@ -313,9 +317,9 @@ class Availability(Servers):
     def doubt(self) -> str:
         """Why there is no healthy majority although verified faults leave one, in words."""
         silent = self.effects.hosts_down((self._unheard | self.situation.back) & self.electorate.voters)
-        if silent and self.conditions.possible == self.conditions.verified:
+        if silent and self.fault_state.possible == self.fault_state.verified:
             return f"nothing was known of {', '.join(silent)}"
-        return f"nobody verified whether a fault was in force ({', '.join(self.conditions.unverified())})"
+        return f"nobody verified whether a fault was in force ({', '.join(self.fault_state.unverified())})"
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         ensemble = self.run.ensemble
@@ -323,9 +327,9 @@ class Availability(Servers):
 
     def never_got_the_processor(self) -> bool:
         """Whether each voter's host was starved, and no voter ever was fit while its host was not."""
-        starved = self.conditions.starvation.periods
+        starved = self.fault_state.starvation.periods
         return all(host in starved for host in self.voters) and not self._once_fit & self.electorate.voters
 
     def faults_now(self) -> list[dict[str, Any]]:
         """The faults that may be in force, for a violation."""
-        return self.conditions.faults_now()
+        return self.fault_state.faults_now()

@@ -30,12 +30,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.excuses import Excuse, Wait, waits
 from onethrone.checker.history import Op
-from onethrone.checker.promises.base import Reason, seconds
+from onethrone.checker.results import Reason, seconds
+from onethrone.checker.schema import Stopped
 from onethrone.checker.servers import FOR_EVER
-from onethrone.checker.vocabulary import Stopped
 
 LED: Final = "led"
 WAITING: Final = "waiting"
@@ -64,24 +64,24 @@ class Stretch:
         self.in_doubt = ""
         """What else nobody knows about a part of it, in words."""
 
-    def doubt(self, world: Availability, bound_ns: int, what: str) -> Reason | None:
+    def doubt(self, cluster: ClusterState, bound_ns: int, what: str) -> Reason | None:
         """Why the stretch cannot count as within the bound; None if it can.  `what` begins the message."""
-        since, until = self.since, min(self.until, world.knowledge_ends)
-        length_ns, starvation = until - since, world.conditions.starvation
+        since, until = self.since, min(self.until, cluster.knowledge_ends)
+        length_ns, starvation = until - since, cluster.fault_state.starvation
         if length_ns <= bound_ns:
             return None
         excuses = [*starvation.lost(self.hosts, since, until), *self.pending]
         excused_ns = length_ns - sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
         parts = waits(since, until, [*excuses, *starvation.stalls(self.hosts, since, until)], bound_ns)
-        allowed_ns = bound_ns + min(2 * world.error_ns, bound_ns)
+        allowed_ns = bound_ns + min(2 * cluster.error_ns, bound_ns)
         if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= allowed_ns for p in parts):
             return None
-        code, why, servers = self._cause(world, since, until)
+        code, why, servers = self._cause(cluster, since, until)
         times = f"for {seconds(length_ns)} s from {seconds(since)} s on (bound {seconds(bound_ns)} s)"
         return Reason(code, f"{what} {times}, but {why}", tuple(servers))
 
-    def _cause(self, world: Availability, since: int, until: int) -> tuple[str, str, list[str]]:
-        hosts, excuses = sorted(self.hosts), world.conditions.starvation.excuses
+    def _cause(self, cluster: ClusterState, since: int, until: int) -> tuple[str, str, list[str]]:
+        hosts, excuses = sorted(self.hosts), cluster.fault_state.starvation.excuses
         starved = [h for h in hosts if any(e.since < until and e.until > since for e in excuses([h], since, until, 0))]
         if self.crashed:
             return (
@@ -107,13 +107,13 @@ class Suspect:
         self.until = until
         self.failed_steps = failed_steps
         self.contradictions: list[Excuse] = []
-        """The times in which a second witness contradicts the reports (`checker.witnesses`)."""
+        """The times in which a second witness contradicts the reports (`checker.cross_check`)."""
         self.witness: Op | None = None
         """The first op that does."""
 
-    def waits(self, world: Availability, bound_ns: int) -> list[Wait]:
+    def waits(self, cluster: ClusterState, bound_ns: int) -> list[Wait]:
         """The parts of it that are held against the servers."""
-        starved = world.conditions.starvation.excuses(self.hosts, self.since, self.until, world.error_ns)
+        starved = cluster.fault_state.starvation.excuses(self.hosts, self.since, self.until, cluster.error_ns)
         return waits(self.since, self.until, [*starved, *self.failed_steps, *self.contradictions], bound_ns)
 
     def contradicted_by_status(self, answer: Op) -> bool:
@@ -132,26 +132,26 @@ class Suspect:
             since, until = min(since, last.since), max(until, last.until)
         self.contradictions.append(Excuse(since, until, True))
 
-    def contradiction(self, world: Availability, what: str) -> Reason | None:
+    def contradiction(self, cluster: ClusterState, what: str) -> Reason | None:
         """The reason that takes the place of a violation, if a witness spoke.  `what` begins the message."""
         witness = self.witness
         if witness is None:
             return None
         host = witness.server or str(witness.process)
         proof = f"{host}'s status disagrees" if witness.f == "status" else f"a write through {host} succeeded"
-        advice = world.run.reports_from or "how its log is read"
+        advice = cluster.run.reports_from or "how its log is read"
         times = f"for {seconds(self.until - self.since)} s from {seconds(self.since)} s on"
         return Reason("contradicted", f"{what} {times}, but {proof} (op {witness.index}); check {advice}", (host,))
 
 
-class Account:
+class TimeAccount:
     """Feed it each op after the world has taken it, then `close` it.
 
     `bound_ns`: stretches that are no longer are not kept.  `record`: keep every time without a leader in `outages`.
     """
 
-    def __init__(self, world: Availability, bound_ns: int = FOR_EVER, record: bool = False) -> None:
-        self.world = world
+    def __init__(self, cluster: ClusterState, bound_ns: int = FOR_EVER, record: bool = False) -> None:
+        self.cluster = cluster
         self.state: str | None = None
         """None before the first start, and once the run has stopped a quorum at its end: that time is ours."""
         self.totals_ns = dict.fromkeys((LED, WAITING, FAULTED, EXCUSED, UNOBSERVED), 0)
@@ -176,44 +176,44 @@ class Account:
         self._members: frozenset[str] | None = None
         """The majority that verified faults left when the clock last started."""
         self._revision = self._leaders_revision = -1
-        self._booting, self._unheard = 0, world.servers  # sets of hosts, as in `Conditions`
+        self._booting, self._unheard = 0, cluster.servers  # sets of hosts, as in `Conditions`
         self._boot_since: dict[str, int] = {}
         self._boot_ns: dict[str, int] = {}
 
     def feed(self, op: Op) -> None:
-        world = self.world
-        changed = world.revision != self._revision or op.process == "nemesis"
-        if not changed and world.leaders_revision == self._leaders_revision:
+        cluster = self.cluster
+        changed = cluster.revision != self._revision or op.process == "nemesis"
+        if not changed and cluster.leaders_revision == self._leaders_revision:
             return
-        self._revision, self._leaders_revision = world.revision, world.leaders_revision
+        self._revision, self._leaders_revision = cluster.revision, cluster.leaders_revision
         self.converged = has_leader = False
-        if world.followers:
-            self.converged = world.converged()
-            has_leader = self.converged or world.has_leader()
-        now = world.now if world.now > world.created else world.created
-        situation = world.situation
+        if cluster.followers:
+            self.converged = cluster.converged()
+            has_leader = self.converged or cluster.has_leader()
+        now = cluster.now if cluster.now > cluster.created else cluster.created
+        situation = cluster.situation
         if changed and (
             situation.verified_majority is not self._members
             or situation.booting
             or self._booting
             or self._boot_ns
             or self._unheard
-            or world.conditions.phase == "end"
+            or cluster.fault_state.phase == "end"
         ):
             self._note_conditions(op, now)
         if not self._open:
             return
         if has_leader is not (self.leaderless_since is None):
             self._count_leaderless(now, has_leader)
-        stalled = world.conditions.starvation.stalled
-        if self.converged or (has_leader and (not situation.members or (stalled and world.converged(stalled)))):
+        stalled = cluster.fault_state.starvation.stalled
+        if self.converged or (has_leader and (not situation.members or (stalled and cluster.converged(stalled)))):
             state = LED
         elif situation.members:
-            state = EXCUSED if situation.members & world.conditions.starvation.now else WAITING
+            state = EXCUSED if situation.members & cluster.fault_state.starvation.now else WAITING
         elif situation.faulted:
             state = FAULTED
         else:
-            state = EXCUSED if world.conditions.under_way else UNOBSERVED
+            state = EXCUSED if cluster.fault_state.under_way else UNOBSERVED
         if state != self.state or (changed and state != LED and state != FAULTED):  # noqa: PLR1714 - faster
             self._enter(state, now)
 
@@ -223,37 +223,37 @@ class Account:
             now = max(now, self._state_since)
             self._enter(None, now)
             self._count_leaderless(now, True)
-            for host in self.world.effects.hosts_down(self._booting):
+            for host in self.cluster.effects.hosts_down(self._booting):
                 self._stop_boot_clock(host, now)
         self._began, self._open = self._began or now, False
 
     def _note_conditions(self, op: Op, now: int) -> None:
         """Opens and closes the account, times the boots, and ends the stretch if the majority's members changed."""
-        world, conditions, electorate = self.world, self.world.conditions, self.world.electorate
-        booting, members = world.situation.booting, world.situation.verified_majority
+        cluster, fault_state, electorate = self.cluster, self.cluster.fault_state, self.cluster.electorate
+        booting, members = cluster.situation.booting, cluster.situation.verified_majority
         stopped = type(op.value) is Stopped
-        if stopped and conditions.phase == "end" and not electorate.quorum(electorate.voters & ~conditions.stopped):
+        if stopped and fault_state.phase == "end" and not electorate.quorum(electorate.voters & ~fault_state.stopped):
             self.close(now)
-        elif self._began is None and (world.known | booting) & electorate.voters:
+        elif self._began is None and (cluster.known | booting) & electorate.voters:
             self._began, self._open = now, True
         if not self._open:
             return
-        if booting != self._booting or self._unheard or self._boot_ns or (booting and conditions.verified):
+        if booting != self._booting or self._unheard or self._boot_ns or (booting and fault_state.verified):
             self._time_boots(now)
         if members != self._members and (
-            op.type == "ok" or world.joined is op or (stopped and not conditions.under_way)
+            op.type == "ok" or cluster.joined is op or (stopped and not fault_state.under_way)
         ):
             self._members = members
             self._end_stretch(now)
 
     def _enter(self, state: str | None, now: int) -> None:
-        world = self.world
+        cluster = self.cluster
         if self.state is not None:
             self.totals_ns[self.state] += now - self._state_since
         if state in (None, LED, FAULTED):
             self._end_stretch(now)
         else:
-            hosts = world.majority or world.situation.verified_majority or frozenset(world.voters)
+            hosts = cluster.majority or cluster.situation.verified_majority or frozenset(cluster.voters)
             if self._pending:
                 self._end_pending(now)
             if self._stretch is None:
@@ -261,11 +261,11 @@ class Account:
             stretch = self._stretch
             if hosts is not stretch.hosts:
                 stretch.hosts |= hosts
-            if world.situation.crashed:
-                stretch.crashed = sorted({*stretch.crashed, *world.effects.hosts_down(world.situation.crashed)})
+            if cluster.situation.crashed:
+                stretch.crashed = sorted({*stretch.crashed, *cluster.effects.hosts_down(cluster.situation.crashed)})
             if state == UNOBSERVED:
-                stretch.in_doubt = world.doubt()
-            self._pending = state == EXCUSED and world.majority is None
+                stretch.in_doubt = cluster.doubt()
+            self._pending = state == EXCUSED and cluster.majority is None
         self.state, self._state_since = state, now
 
     def _end_pending(self, now: int) -> None:
@@ -292,16 +292,16 @@ class Account:
 
     def _time_boots(self, now: int) -> None:
         """The clock of a boot runs while no verified fault keeps the server from work."""
-        world = self.world
-        effects, conditions = world.effects, world.conditions
-        if unannounced := world.known & self._unheard:  # it ran without a `started`
+        cluster = self.cluster
+        effects, fault_state = cluster.effects, cluster.fault_state
+        if unannounced := cluster.known & self._unheard:  # it ran without a `started`
             for host in effects.hosts_down(unannounced):
                 self._boot_since[host] = now if self._began is None else self._began
                 self._stop_boot_clock(host, now)
-        self._unheard &= ~(world.known | world.situation.booting | world.situation.back)
-        booting = world.situation.booting & world.servers
-        if booting and conditions.verified:
-            booting &= ~effects.unfit(conditions.verified)
+        self._unheard &= ~(cluster.known | cluster.situation.booting | cluster.situation.back)
+        booting = cluster.situation.booting & cluster.servers
+        if booting and fault_state.verified:
+            booting &= ~effects.unfit(fault_state.verified)
         for host in effects.hosts_down(booting ^ self._booting):
             if booting & effects.down[host]:
                 self._boot_since[host] = now
@@ -309,17 +309,17 @@ class Account:
                 self._stop_boot_clock(host, now)
         self._booting = booting
         for host in list(self._boot_ns):
-            if not world.situation.booting & effects.down[host]:
+            if not cluster.situation.booting & effects.down[host]:
                 del self._boot_ns[host]
 
     def _stop_boot_clock(self, host: str, now: int) -> None:
         boot_ns = self._boot_ns[host] = self._boot_ns.get(host, 0) + now - self._boot_since[host]
-        if boot_ns > self.world.run.boot_ns:
+        if boot_ns > self.cluster.run.boot_ns:
             self.slow_boots[host] = max(boot_ns, self.slow_boots.get(host, 0))
 
     def boot_reasons(self) -> list[Reason]:
         """One for each server that exceeded the bound for booting."""
-        bound = f"bound {seconds(self.world.run.boot_ns)} s"
+        bound = f"bound {seconds(self.cluster.run.boot_ns)} s"
         return [
             Reason("slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting a state ({bound})", (host,))
             for host, boot_ns in sorted(self.slow_boots.items())

@@ -1,6 +1,6 @@
 """The values of ops, as types: the tables of `docs/history.md` in Python.
 
-`checker.conversion` turns the values of a file into them.  Fields that are not named here are for people and reports.
+`checker.parsing` turns the values of a file into them.  Fields that are not named here are for people and reports.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ NO_HOSTS = ("controller", "nemesis")
 """Names of processes that are not hosts."""
 
 
-class ValueProblem(Exception):
+class InvalidValue(Exception):
     """The value of an op is not what its `f` requires; the message names the field."""
 
     index = -1
-    """The index of the op, where a promise raised it: the op has left the hands of `checker.routing` by then."""
+    """The index of the op, where a promise raised it: the op has left the hands of `checker.dispatch` by then."""
 
 
 class ServerEntry(msgspec.Struct):
@@ -314,4 +314,4 @@ EVERY: tuple[type, ...] = (Phase, End, State, Started, Stopped, OnDisk, Healed, 
 
 FOR_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status"})
 """Ops of hosts that are not sorted: the toggles of a flapping link, what a server says is wrong, lines that could not
-be used (`checker.vacuity` counts them), and the answers of `checker.witnesses`."""
+be used (`checker.inconclusive` counts them), and the answers of `checker.cross_check`."""

@@ -20,10 +20,10 @@ SAFETY = ("unique-leader", "epochs", "votes", "stored", "leader-history", "durab
 LIVENESS = ("convergence", "stepping-down")
 """Broken by what did not happen within a bound."""
 
-REPORTED = ("partial-connectivity",)
+MEASURED_ONLY = ("partial-connectivity",)
 """Measured and never judged."""
 
-ORDER = SAFETY + LIVENESS + REPORTED
+PROMISE_NAMES = SAFETY + LIVENESS + MEASURED_ONLY
 
 Severity = Literal["critical", "high", "medium"]
 """Critical: wrong data, or two leaders.  High: a broken rule that makes those possible.  Medium: a missed bound."""
@@ -61,7 +61,7 @@ RENAMED = {"best-history": ("leader-history", "durability")}
 """A name of an earlier version -> the promises that it stands for."""
 
 
-def current(names: Iterable[str]) -> tuple[str, ...]:
+def current_names(names: Iterable[str]) -> tuple[str, ...]:
     """The same promises by their names of today, each once; an unknown name stays as it is."""
     return tuple(dict.fromkeys(new for name in names for new in RENAMED.get(name, (name,))))
 
@@ -71,7 +71,7 @@ def rank(name: str) -> int:
     return 0 if name in SAFETY else 1 if name in LIVENESS else 2
 
 
-def family(name: str) -> str:
+def legacy_name(name: str) -> str:
     """The oldest name that stands for this promise: of use where a key of an earlier version has to stay the same."""
     return next((old for old, new in RENAMED.items() if name in new), name)
 

@@ -36,13 +36,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from onethrone.checker.availability import Availability
+from onethrone.checker.catalog import LIVENESS
+from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import History, Op, Process
-from onethrone.checker.names import LIVENESS
 from onethrone.checker.plural import plural
-from onethrone.checker.promises.base import Reason, Result, Violation, withdrawn
+from onethrone.checker.results import Reason, Result, Violation, withdrawn
+from onethrone.checker.schema import BOUND_MAX_S, End, FaultOp, RunOp
 from onethrone.checker.servers import FOR_EVER
-from onethrone.checker.vocabulary import BOUND_MAX_S, End, FaultOp, RunOp
 
 IN_FLIGHT_S = 30
 """Where the run does not say how long it waits for a host: reports older than this had arrived when it was cut off."""
@@ -51,7 +51,7 @@ GIVING_UP_S = 10
 
 NO_FAULT = "no fault was verified"
 
-SILENCE = ("convergence", "stepping-down", "evidence")
+NEEDS_COMPLETE_REPORTS = ("convergence", "stepping-down", "evidence")
 """Promises with violations that rest on what nobody reported."""
 
 
@@ -59,7 +59,7 @@ ORDER_OF_ONE = ("epochs", "unique-leader", "votes", "stored")
 """Promises with violations that rest on the order of two reports of one host."""
 
 
-def knowledge_ends(history: History) -> int:
+def find_horizon(history: History) -> int:
     """The run time, in ns, from which on silence proves nothing.  Raises OSError, HistoryError."""
     last = history.last()
     if last is None or last.f == "end":
@@ -178,7 +178,7 @@ def withdraw(
         hole = next((holes[host] for host in (voters if liveness else servers) if host in holes), None)
         of_order = result.name in ORDER_OF_ONE and len(servers) == 1 < len(violation.ops)
         joined = result.name == "leader-history" and len(violation.ops) > 1
-        if hole is not None and (result.name in SILENCE or joined):
+        if hole is not None and (result.name in NEEDS_COMPLETE_REPORTS or joined):
             shaky.append(withdrawn(violation, hole))
         elif of_order and unordered.intersection(servers):
             shaky.append(withdrawn(violation, Reason("late-ops", "its reports came out of their order")))
@@ -202,14 +202,14 @@ def withdraw_after_lie(result: Result, happened: Happened) -> None:
             result.valid = "unknown"
 
 
-def too_little(results: Mapping[str, Result], happened: Happened, worlds: Iterable[Availability]) -> list[Reason]:
+def too_little(results: Mapping[str, Result], happened: Happened, worlds: Iterable[ClusterState]) -> list[Reason]:
     """Why nothing was put to the test."""
     reasons = []
     if not results["unique-leader"].stats.get("established"):
         reasons.append(Reason("no-leader-ever", "no leader was ever established"))
     if not sum(happened.verified.values()):
         reasons.append(Reason("no-fault", NO_FAULT))
-    if any(world.never_got_the_processor() for world in worlds):
+    if any(cluster.never_got_the_processor() for cluster in worlds):
         reasons.append(Reason("starved", "every host was starved of the processor for as long as its server took part"))
     if not any(result.judged for result in results.values()):
         reasons.append(Reason("nothing-judged", "no promise is judged"))

@@ -1,15 +1,15 @@
 """What the voters of a group can achieve under some conditions: which majority has to have a leader, who has a quorum.
 
 The answer depends on who is fit, who is gone, and which links are cut.  Few such situations come up, again and again,
-so each is worked out once.  A set of hosts is an `int`, as in `checker.conditions`.
+so each is worked out once.  A set of hosts is an `int`, as in `checker.fault_state`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.checker.conditions import Conditions
-from onethrone.checker.vocabulary import RunOp
+from onethrone.checker.fault_state import Conditions
+from onethrone.checker.schema import RunOp
 
 REMEMBERED_MAX = 1000
 """Maximum number of entries in each memo table."""
@@ -19,18 +19,18 @@ class Situation:
     """What the conditions mean for one group, given whose states are known.  Sets of hosts are `int`s."""
 
     def __init__(
-        self, electorate: Electorate, conditions: Conditions, known: int, crashed: int, unheard: int, back: int
+        self, electorate: Electorate, fault_state: Conditions, known: int, crashed: int, unheard: int, back: int
     ) -> None:
         effects = electorate.effects
-        possible, sure, verified = conditions.possible, conditions.sure, conditions.verified
-        self.fit = fit = known & ~conditions.unfit
+        possible, sure, verified = fault_state.possible, fault_state.sure, fault_state.verified
+        self.fit = fit = known & ~fault_state.unfit
         self.back = back
         """The servers that have no known state, but whose last state may be from after their restart."""
-        self.booting = effects.downs & ~(known | conditions.stopped | unheard | back)
+        self.booting = effects.downs & ~(known | fault_state.stopped | unheard | back)
         """The servers that run, and have not reported a state since they started."""
-        self.crashed = (crashed | conditions.crashed) & electorate.voters & ~(known | verified)
+        self.crashed = (crashed | fault_state.crashed) & electorate.voters & ~(known | verified)
         """The voters that stopped with no verified fault, and have not reported a state since."""
-        self.gone = conditions.gone & ~back | effects.paused(sure) | self.booting
+        self.gone = fault_state.gone & ~back | effects.paused(sure) | self.booting
         self.members = electorate.majority(possible, sure, self.gone, fit)
         self.majority = electorate.quorum(self.members)
         """The majority that has to have a leader: `members` by name."""
@@ -46,7 +46,7 @@ class Situation:
             self.faulted = not members and not (
                 self.crashed and self._crashes_cost_the_quorum(electorate, verified, up)
             )
-        certain = possible == sure and conditions.stopped | known == effects.downs
+        certain = possible == sure and fault_state.stopped | known == effects.downs
         self.partly_connected = not self.members and certain and electorate.connected_quorum(possible, fit)
         """No majority has to have a leader, nothing is in doubt, and yet fit voters that reach each other, directly or
         through others of them, hold a quorum."""
@@ -71,14 +71,14 @@ class Electorate:
         self._majorities: dict[tuple[int, int, int, int], int] = {}
         self._situations: dict[tuple[int, int, int, int, int], Situation] = {}
 
-    def situation(self, conditions: Conditions, known: int, crashed: int, unheard: int, back: int) -> Situation:
+    def situation(self, fault_state: Conditions, known: int, crashed: int, unheard: int, back: int) -> Situation:
         """Takes the servers that are in a known state, that had crashed, that never reported, and that may be back."""
-        key = (conditions.key, known, crashed, unheard, back)
+        key = (fault_state.key, known, crashed, unheard, back)
         situation = self._situations.get(key)
         if situation is None:
             if len(self._situations) > REMEMBERED_MAX:
                 self._situations.clear()
-            situation = self._situations[key] = Situation(self, conditions, known, crashed, unheard, back)
+            situation = self._situations[key] = Situation(self, fault_state, known, crashed, unheard, back)
         return situation
 
     def majority(self, possible: int, sure: int, gone: int, fit: int) -> int:
@@ -128,7 +128,7 @@ class Electorate:
             if len(self._quorums) > REMEMBERED_MAX:
                 self._quorums.clear()
             names = frozenset(self.effects.hosts_down(hosts))
-            self._quorums[hosts] = names if self.quorums.of(map(self.run.sid, names)) else None
+            self._quorums[hosts] = names if self.quorums.is_quorum(map(self.run.sid, names)) else None
         return self._quorums[hosts]
 
 

@@ -16,7 +16,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 
 from onethrone.checker.history import Op
-from onethrone.checker.servers import FOR_EVER, Serves, agree
+from onethrone.checker.servers import FOR_EVER, Serves, may_follow
 
 SPELLS_MAX = 200
 """Maximum number of spells that are kept of a server.  Nothing is judged of the time of those before."""
@@ -120,7 +120,7 @@ def _following(spells: list[Spell], lead: Spell) -> list[Together]:
     """The times in which a server with these spells may have followed a leader: in order, and without overlaps."""
     found: list[Together] = []
     for spell in spells if len(spells) < 2 else sorted(spells, key=_by_beginning):
-        if agree(spell.serves, lead.serves):
+        if may_follow(spell.serves, lead.serves):
             if not found or spell.since > found[-1][2]:
                 found.append((spell.since, spell.since_op, spell.until, spell.until_op))
             elif spell.until > found[-1][2]:

@@ -1,6 +1,6 @@
 """Results of several groups as those of one run.
 
-Each group is judged by itself, with its own world and its own promises (`checker.judging`).  A promise is broken if it
+Each group is judged by itself, with its own world and its own promises (`checker.dispatch`).  A promise is broken if it
 is in any group, and held if it is in all that could be judged.  Numbers are added up, but for those of which the
 greatest is meant (bounds, and what is called the longest).
 
@@ -18,8 +18,8 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.names import ORDER
-from onethrone.checker.promises.base import VIOLATIONS_MAX, Reason, Result, Valid, unreported
+from onethrone.checker.catalog import PROMISE_NAMES
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, unreported
 
 NAMED_MAX = 5
 """Maximum number of groups that a reason names."""
@@ -64,7 +64,7 @@ def lines(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, Grou
 def in_one(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, Result]:
     """The results of the run, by promise; under None are those that no group has."""
     found = {}
-    for name in ORDER:
+    for name in PROMISE_NAMES:
         results = {group: of[name] for group, of in by_group.items() if group is not None and name in of}
         if name in by_group[None]:
             found[name] = by_group[None][name]

@@ -35,8 +35,7 @@ from typing import Any
 
 from onethrone.checker.excuses import Starvation
 from onethrone.checker.history import Op
-from onethrone.checker.servers import FOR_EVER
-from onethrone.checker.vocabulary import (
+from onethrone.checker.schema import (
     End,
     FaultOp,
     GroupOp,
@@ -48,6 +47,7 @@ from onethrone.checker.vocabulary import (
     Starved,
     Stopped,
 )
+from onethrone.checker.servers import FOR_EVER
 
 STOPS_MAX = 100
 """Maximum number of stops that are kept of those that no fault explains."""

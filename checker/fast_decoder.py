@@ -18,7 +18,7 @@ import msgspec
 
 from onethrone.checker.history import Op, Process
 from onethrone.checker.history.op import decode_lines
-from onethrone.checker.vocabulary import NO_HOSTS, OnDisk, RunOp, State
+from onethrone.checker.schema import NO_HOSTS, OnDisk, RunOp, State
 
 REPORT_BYTES = 170
 """Mean length of a line above which reports outweigh the rest.  A client's op has 110 bytes, a state 300 to 700."""
@@ -49,7 +49,7 @@ class Decoding:
         self._bytes = self._ops = 0
 
     def decode_lines(self, lines: bytes) -> list[Op]:
-        """An op for each line; a `state` or `stored` may have its typed value.  Raises one of `NO_OP`."""
+        """An op for each line; a `state` or `stored` may have its typed value.  Raises one of `JSON_ERRORS`."""
         # Text that is skipped is not checked for UTF-8.
         if self._bytes > REPORT_BYTES * self._ops and lines.isascii():
             state, stored, other = self._of_states.decode, self._of_disks.decode, self._of_any.decode

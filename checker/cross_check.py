@@ -17,8 +17,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from onethrone.checker.account import Suspect
 from onethrone.checker.history import Op, Process
+from onethrone.checker.time_account import Suspect
 
 
 def consult(

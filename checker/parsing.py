@@ -1,15 +1,15 @@
-"""Turns the values of ops into the types of `checker.vocabulary`.
+"""Turns the values of ops into the types of `checker.schema`.
 
-`typed(op, run)` refuses a value that makes no sense, so no promise meets half a value:
+`parse_value(op, run)` refuses a value that makes no sense, so no promise meets half a value:
 
->>> from onethrone.checker.vocabulary import EnsembleSettings
+>>> from onethrone.checker.schema import EnsembleSettings
 >>> run = RunOp(ensemble={"n1": ServerEntry(1)}, settings=EnsembleSettings(2000, 10, 5))
 >>> op = Op(4, 10**9, "n1", "info", "state", {"sid": 1, "role": "LOOKING"})
->>> typed(op, run), op.value.role
+>>> parse_value(op, run), op.value.role
 (True, 'LOOKING')
->>> typed(Op(5, 10**9, "n1", "info", "state", {"sid": 2, "role": "LOOKING"}), run)
+>>> parse_value(Op(5, 10**9, "n1", "info", "state", {"sid": 2, "role": "LOOKING"}), run)
 Traceback (most recent call last):
-checker.vocabulary.ValueProblem: n1 has sid 1 in the run's ensemble, not 2
+onethrone.checker.schema.InvalidValue: n1 has sid 1 in the run's ensemble, not 2
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import names
+from onethrone.checker import catalog
 from onethrone.checker.effects import EffectProblem
 from onethrone.checker.history import Op, Process
-from onethrone.checker.vocabulary import (
+from onethrone.checker.schema import (
     BOUND_MAX_S,
     FOR_REPORTS,
     NO_HOSTS,
@@ -31,6 +31,7 @@ from onethrone.checker.vocabulary import (
     FaultOp,
     GroupOp,
     Healed,
+    InvalidValue,
     OnDisk,
     Phase,
     Proof,
@@ -42,7 +43,6 @@ from onethrone.checker.vocabulary import (
     State,
     StatusAnswer,
     Stopped,
-    ValueProblem,
 )
 
 _of_controller: dict[str, type[msgspec.Struct]] = {"run": RunOp, "phase": Phase, "group": GroupOp, "end": End}
@@ -70,12 +70,12 @@ def check_unknown(op: Op) -> None:
     `f`: to pass over it would make a report vanish over a slip in `process`."""
     speaker = _speaker_of.get(op.f)
     if speaker is not None:
-        problem = ValueProblem(f"{op.process!r} reports {op.f!r}, but it is not {speaker}")
+        problem = InvalidValue(f"{op.process!r} reports {op.f!r}, but it is not {speaker}")
         problem.index = op.index
         raise problem
 
 
-def typed(op: Op, run: RunOp | None) -> bool:
+def parse_value(op: Op, run: RunOp | None) -> bool:
     """Puts the typed value into `op.value`.  Returns False for an `f` that is not known here.  Raises ValueProblem."""
     process: Any = op.process
     f = op.f
@@ -93,17 +93,17 @@ def typed(op: Op, run: RunOp | None) -> bool:
             _check_status(op, run)
         return False
     if kind is not FaultOp and op.type != "info":
-        raise ValueProblem(f"{f!r} is a plain report, whose type is 'info', not {op.type!r}")
+        raise InvalidValue(f"{f!r} is a plain report, whose type is 'info', not {op.type!r}")
     try:
         value: Any = _state(op.value) if kind is State else _convert(op.value, kind)
     except msgspec.ValidationError as error:
-        raise ValueProblem(f"the value of {f!r} is not right: {error}") from None
+        raise InvalidValue(f"the value of {f!r} is not right: {error}") from None
     if kind is FaultOp and run is not None:
         _compact(value, f, run)
     elif kind is RunOp:
         _check_run(value)
     elif run is None:
-        raise ValueProblem('the first op has to be "run", by the process "controller"')
+        raise InvalidValue('the first op has to be "run", by the process "controller"')
     else:
         _check(process, value, run)
     op.value = value
@@ -112,11 +112,11 @@ def typed(op: Op, run: RunOp | None) -> bool:
 
 def _check_status(op: Op, run: RunOp) -> None:
     if op.type != "info":
-        raise ValueProblem(f"'status' is a plain report, whose type is 'info', not {op.type!r}")
+        raise InvalidValue(f"'status' is a plain report, whose type is 'info', not {op.type!r}")
     try:
         _check_group(msgspec.convert(op.value, StatusAnswer).group, run)
     except msgspec.ValidationError as error:
-        raise ValueProblem(f"the value of 'status' is not right: {error}") from None
+        raise InvalidValue(f"the value of 'status' is not right: {error}") from None
 
 
 def _check(process: Process, value: Any, run: RunOp) -> None:
@@ -189,10 +189,10 @@ def _sids(kind: str, shown: Any) -> list[int] | dict[int, Any] | None:
     if shown is None:
         return None
     if not isinstance(shown, list | dict):
-        raise ValueProblem(f"evidence.{kind} has to be a list of sids, or an object by sid, not {shown!r}")
+        raise InvalidValue(f"evidence.{kind} has to be a list of sids, or an object by sid, not {shown!r}")
     for sid in shown:
         if type(sid) is not int and not (isinstance(sid, str) and re.fullmatch("-?[0-9]{1,4300}", sid)):
-            raise ValueProblem(f"evidence.{kind}: {sid!r} is not a sid")
+            raise InvalidValue(f"evidence.{kind}: {sid!r} is not a sid")
     return [int(sid) for sid in shown] if isinstance(shown, list) else {int(sid): said for sid, said in shown.items()}
 
 
@@ -210,45 +210,45 @@ def _convert(value: Any, kind: type[msgspec.Struct]) -> msgspec.Struct:
 
 def _check_run(run: RunOp) -> None:
     if run.schema != SCHEMA:
-        raise ValueProblem(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
-    run.unjudged = [*names.current(run.unjudged)]
+        raise InvalidValue(f"schema {run.schema} is not known; this checker reads schema {SCHEMA}")
+    run.unjudged = [*catalog.current_names(run.unjudged)]
     for name in run.unjudged:
-        if name not in names.ORDER:
-            raise ValueProblem(f"unjudged: {name!r} is not a promise; they are {', '.join(names.ORDER)}")
+        if name not in catalog.PROMISE_NAMES:
+            raise InvalidValue(f"unjudged: {name!r} is not a promise; they are {', '.join(catalog.PROMISE_NAMES)}")
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
     for host in NO_HOSTS:
         if host in run.ensemble:
-            raise ValueProblem(f"ensemble: no host may be called {host!r}, which is a process of every run")
+            raise InvalidValue(f"ensemble: no host may be called {host!r}, which is a process of every run")
     sids = [server.sid for server in run.ensemble.values()]
     if len(set(sids)) < len(sids):
-        raise ValueProblem("two servers of the ensemble have the same sid")
+        raise InvalidValue("two servers of the ensemble have the same sid")
     if not run.voters:
-        raise ValueProblem("the ensemble has no participant")
+        raise InvalidValue("the ensemble has no participant")
     _check_quorum(run)
     if run.bounds.convergence_s is not None and run.bounds.stepping_down_s is not None:
         return
     for name, value in (("tick_ms", run.settings.tick_ms), ("init_limit", run.settings.init_limit),
                         ("sync_limit", run.settings.sync_limit)):  # fmt: skip
         if value <= 0:
-            raise ValueProblem(f"settings.{name} has to be more than 0, not {value}")
+            raise InvalidValue(f"settings.{name} has to be more than 0, not {value}")
     ticks = 4 * max(run.settings.init_limit, run.settings.sync_limit) + 2  # no fewer than any bound has
     if ticks * run.settings.tick_ms + run.settings.max_notification_interval_ms > BOUND_MAX_S * 1000:
-        raise ValueProblem(f"settings: a bound that follows from them is above {BOUND_MAX_S} s; give shorter times")
+        raise InvalidValue(f"settings: a bound that follows from them is above {BOUND_MAX_S} s; give shorter times")
 
 
 def _check_members(group: str, members: list[str], run: RunOp) -> None:
     strangers = [host for host in members if host not in run.ensemble]
     if strangers or not members:
         who = f"{strangers[0]!r} is not a host of the run's ensemble" if strangers else "it has no members"
-        raise ValueProblem(f"group {group!r}: {who}")
+        raise InvalidValue(f"group {group!r}: {who}")
 
 
 def _add_group(made: GroupOp, run: RunOp) -> None:
     if run.groups is None:
-        raise ValueProblem('"group": the run op has no "groups"; {} says that they are made later')
+        raise InvalidValue('"group": the run op has no "groups"; {} says that they are made later')
     if made.group in run.groups:
-        raise ValueProblem(f"group {made.group!r} is there already")
+        raise InvalidValue(f"group {made.group!r} is there already")
     _check_members(made.group, made.members, run)
     run.groups[made.group] = made.members
 
@@ -256,31 +256,31 @@ def _add_group(made: GroupOp, run: RunOp) -> None:
 def _check_group(group: str | None, run: RunOp) -> None:
     if run.groups is None:
         if group is not None:
-            raise ValueProblem(f'group {group!r}: the run op has no "groups"')
+            raise InvalidValue(f'group {group!r}: the run op has no "groups"')
     elif group not in run.groups:
-        raise ValueProblem(f'group {group!r} is none that the run op or an earlier op "group" names')
+        raise InvalidValue(f'group {group!r} is none that the run op or an earlier op "group" names')
 
 
 def _check_quorum(run: RunOp) -> None:
     for sid in run.quorum.weights:
         if not re.fullmatch("[0-9]{1,18}", sid):
-            raise ValueProblem(f"quorum.weights: {sid!r} is not a sid")
+            raise InvalidValue(f"quorum.weights: {sid!r} is not a sid")
     if run.quorum.kind == "hierarchical":
         grouped = sorted(sid for group in run.quorum.groups.values() for sid in group)
         if grouped != sorted(run.sid(host) for host in run.voters):
-            raise ValueProblem("quorum.groups: every participant has to be in exactly one group")
+            raise InvalidValue("quorum.groups: every participant has to be in exactly one group")
         if not any(run.quorum.weights.get(str(sid), 1) for sid in grouped):
-            raise ValueProblem("quorum.weights: all are 0, so there is no quorum; give some participant a weight")
+            raise InvalidValue("quorum.weights: all are 0, so there is no quorum; give some participant a weight")
 
 
 def _check_server(host: Process, value: State | Started | OnDisk, server: ServerEntry) -> None:
     if value.sid is not None and value.sid != server.sid:
-        raise ValueProblem(f"{host} has sid {server.sid} in the run's ensemble, not {value.sid}")
+        raise InvalidValue(f"{host} has sid {server.sid} in the run's ensemble, not {value.sid}")
     if type(value) is State:
         if value.role != "LEADING":
             value.evidence = None
         if value.established and (value.role != "LEADING" or value.epoch is None):
-            raise ValueProblem('"established" is said of a leader, and with its "epoch"')
+            raise InvalidValue('"established" is said of a leader, and with its "epoch"')
 
 
 def _compact(fault: FaultOp, f: str, run: RunOp) -> None:
@@ -298,4 +298,4 @@ def _compact(fault: FaultOp, f: str, run: RunOp) -> None:
     try:
         fault.after = run.effects.of(listed)
     except EffectProblem as problem:
-        raise ValueProblem(f"the value of {f!r} is not right: effects: {problem}") from None
+        raise InvalidValue(f"the value of {f!r} is not right: effects: {problem}") from None

@@ -17,13 +17,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from onethrone.checker import vacuity
-from onethrone.checker.availability import Availability
-from onethrone.checker.conversion import UsualReports, check_unknown, typed
-from onethrone.checker.electorate import Electorate
-from onethrone.checker.history import Op, Ordered
-from onethrone.checker.judging import Judging
-from onethrone.checker.promises.base import Promise
+from onethrone.checker import inconclusive
+from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.history import Op, Process, ReorderBuffer
+from onethrone.checker.majority import Electorate
+from onethrone.checker.parsing import UsualReports, check_unknown, parse_value
 from onethrone.checker.promises.convergence import Convergence
 from onethrone.checker.promises.durability import Durability
 from onethrone.checker.promises.epochs import Epochs
@@ -35,11 +33,24 @@ from onethrone.checker.promises.stored import StoredAsReported
 from onethrone.checker.promises.unique_leader import UniqueLeader
 from onethrone.checker.promises.votes import Votes
 from onethrone.checker.reported_errors import ReportedErrors
+from onethrone.checker.results import EVERY_STATE, OF_LEADERS, OF_MEMORY, OF_THE_WORLD, OfReports, Promise, of_reports
+from onethrone.checker.schema import (
+    EVERY,
+    End,
+    Granted,
+    GroupOp,
+    InvalidValue,
+    OnDisk,
+    Phase,
+    RunOp,
+    Started,
+    State,
+    Stopped,
+)
 from onethrone.checker.servers import FOR_EVER
-from onethrone.checker.silence import Silence
-from onethrone.checker.vocabulary import End, GroupOp, OnDisk, Phase, RunOp, State, ValueProblem
+from onethrone.checker.tcp_backoff import Silence
 
-PROMISES: tuple[Callable[[Availability], Promise], ...] = (
+PROMISES: tuple[Callable[[ClusterState], Promise], ...] = (
     UniqueLeader,
     Epochs,
     Votes,
@@ -51,7 +62,7 @@ PROMISES: tuple[Callable[[Availability], Promise], ...] = (
     SteppingDown,
     PartialConnectivity,
 )
-"""In the order of `checker.names`."""
+"""In the order of `checker.catalog`."""
 
 TOGETHER = 50_000
 """Number of ops of servers, nemesis and controller after which those that are old enough go to the promises."""
@@ -62,15 +73,15 @@ IN_CACHE = 250
 AFTER_END = 'an op after "end", which is the last op of a run; take it out, or put "end" last'
 
 
-class Routing:
+class Dispatcher:
     """All promises over one history: `feed` it the ops in the order of the file, then `drain` it."""
 
     def __init__(self, knowledge_ends: int = FOR_EVER) -> None:
         self.knowledge_ends = knowledge_ends
         self.run: RunOp | None = None
         self._usual: UsualReports | None = None
-        self.world: Availability | None = None
-        self.happened = vacuity.Happened()
+        self.cluster: ClusterState | None = None
+        self.facts = inconclusive.Happened()
         self.durability: Durability | None = None
         """The promise about clients, which all groups share."""
         self.judging: dict[str | None, Judging] = {}
@@ -85,13 +96,13 @@ class Routing:
         """The phase of the run that the file has reached."""
         self.waiting: list[Op] = []
         """Ops that are not clients', not yet typed and sorted."""
-        self.order = Ordered()
+        self.order = ReorderBuffer()
         self._sorted = 0
         """Number of ops that were sorted since some were handed over."""
         self.ended = False
         """The file has reached the `end` op."""
         self.ops = 0
-        self.at = 0
+        self.error_index = 0
         """The index of the op that is at fault."""
         self.unknown_f: Counter[str] = Counter()
         self.unreadable: Counter[str] = Counter()
@@ -105,9 +116,9 @@ class Routing:
         self.ops += len(ops)
         self._sort()
         if self._sorted >= TOGETHER:
-            self.pass_on()
+            self.dispatch_ready()
 
-    def pass_on(self) -> None:
+    def dispatch_ready(self) -> None:
         """Hands over the ops that are old enough to be in their order, however few they are."""
         self._sort()
         self._sorted = 0
@@ -131,9 +142,9 @@ class Routing:
             return next(ops, None)
         try:
             return self.durability.feed_clients(ops, self.phase, self.waiting)
-        except ValueProblem as problem:
+        except InvalidValue as problem:
             self._sort()  # the first op that is at fault is the one to name
-            self.at = problem.index
+            self.error_index = problem.index
             raise
 
     def _sort(self) -> None:
@@ -144,17 +155,17 @@ class Routing:
             if self._usual is not None and not self.ended and self._usual.typed(op):
                 self.order.push(op)
             else:
-                self.at = op.index
+                self.error_index = op.index
                 self._take(op)
 
     def _take(self, op: Op) -> None:
         if self.ended:
-            raise ValueProblem(AFTER_END)
+            raise InvalidValue(AFTER_END)
         if self.run is None and not (op.process == "controller" and op.f == "run"):
-            raise ValueProblem('the first op has to be "run", by the process "controller"')
+            raise InvalidValue('the first op has to be "run", by the process "controller"')
         if op.process == "nemesis" and op.type == "ok":
             self.silence.look(op)
-        if not typed(op, self.run):
+        if not parse_value(op, self.run):
             if type(op.process) is int:
                 check_unknown(op)
             self.unknown_f[op.f] += 1
@@ -164,7 +175,7 @@ class Routing:
                 self.complaints.add(op)
         elif type(op.value) is RunOp:  # isinstance of a Struct goes through ABCMeta, and takes a microsecond
             if self.run is not None:
-                raise ValueProblem("a second run op: a history is of one run")
+                raise InvalidValue("a second run op: a history is of one run")
             self._begin(op.value)
         else:
             if type(op.value) is GroupOp:
@@ -177,10 +188,10 @@ class Routing:
 
     def _begin(self, run: RunOp) -> None:
         self.run, self._usual = run, UsualReports(run)
-        self.world = world = Availability(run, self.knowledge_ends)
-        promises = [promise(world) for promise in PROMISES]
+        self.cluster = cluster = ClusterState(run, self.knowledge_ends)
+        promises = [promise(cluster) for promise in PROMISES]
         self.durability = next(promise for promise in promises if isinstance(promise, Durability))
-        self.judging[None] = Judging(world, promises if run.groups is None else [self.durability])
+        self.judging[None] = Judging(cluster, promises if run.groups is None else [self.durability])
         for group in run.groups or ():
             self._add_group(group, 0)
 
@@ -189,22 +200,24 @@ class Routing:
         if self.phase is None:
             self.written = group
         assert self.run is not None
-        assert self.world is not None
+        assert self.cluster is not None
         assert self._usual is not None
         self._usual.groups[group] = group
-        world = Availability(self.run.of_group(group), self.knowledge_ends, created)
-        world.electorate = self._electorates.setdefault(world.electorate.voters, world.electorate)
-        promises = [promise(world) for promise in PROMISES if promise is not Durability]
-        judging = self.judging[group] = Judging(world, promises)
+        cluster = ClusterState(self.run.of_group(group), self.knowledge_ends, created)
+        cluster.electorate = self._electorates.setdefault(cluster.electorate.voters, cluster.electorate)
+        promises = [promise(cluster) for promise in PROMISES if promise is not Durability]
+        judging = self.judging[group] = Judging(cluster, promises)
         for op in self._common:
-            world.feed(op)
+            cluster.feed(op)
             judging.feed(op)
-        world.share(self.world.conditions)
+        cluster.share(self.cluster.fault_state)
 
     @property
-    def worlds(self) -> list[Availability]:
+    def worlds(self) -> list[ClusterState]:
         """As each group has it."""
-        return [judging.world for group, judging in self.judging.items() if group is not None or len(self.judging) == 1]
+        return [
+            judging.cluster for group, judging in self.judging.items() if group is not None or len(self.judging) == 1
+        ]
 
     @property
     def promises(self) -> list[Promise]:
@@ -212,7 +225,7 @@ class Routing:
         return [promise for judging in self.judging.values() for promise in judging.promises]
 
     def _hand_over(self, ops: list[Op]) -> None:
-        judging, counted = self.judging, self.happened.takes
+        judging, counted = self.judging, self.facts.takes
         groups = list(judging.values())
         in_groups = self.run is not None and self.run.groups is not None
         for op in ops:
@@ -221,18 +234,101 @@ class Routing:
                 judging[value.group].state(op, value)
             elif type(value) is OnDisk:
                 group = judging[value.group]
-                group.world.feed(op)
+                group.cluster.feed(op)
                 group.feed(op)
             else:
                 time = op.time
                 for group in groups:
-                    if time >= group.world.picture_due:
-                        group.world.take_picture(op)
-                changed = judging[None].world.conditions.feed(op)
+                    if time >= group.cluster.picture_due:
+                        group.cluster.take_picture(op)
+                changed = judging[None].cluster.fault_state.feed(op)
                 for group in groups:
-                    group.world.follow(op, changed)
+                    group.cluster.follow(op, changed)
                     group.feed(op)
                 if in_groups:
                     self._common.append(op)
                 if type(value) in counted:
-                    self.happened.feed(op)
+                    self.facts.feed(op)
+
+
+# All promises about what the servers of one group report, and the world that they look at.
+#
+# Nearly all reports are of states, and few of them say anything new to most promises.  So a `state` is not handed to a
+# promise that it cannot concern.  Which those are, a promise says itself, by its member `states`:
+#
+# ==================  ===================================================================================================
+# `EVERY_STATE`       it needs all of them
+# `OF_LEADERS`        those as LEADING, and the host's next state, start or stop: what others say is nothing to it
+# `OF_MEMORY`         a host's first since its last start or stop, and those whose epochs or vote differ from the one
+#                     before
+# `OF_THE_WORLD`      those after which somebody else may lead, or which come when such a promise has to look at the time
+# ==================  ===================================================================================================
+#
+# That this changes no result is what the referee is for (`tests/checker/referee.py`): it is shown every state.
+
+Feed = Callable[[Op], None]
+
+
+class _SaidBefore:
+    """What the next state of a host is compared with."""
+
+    def __init__(self) -> None:
+        self.leads = False
+        """Its last `state`, `started` or `stopped` was a state as LEADING."""
+        self.known = False
+        """Its last report was a state, with the epochs and the vote below."""
+        self.accepted: int | None = None
+        self.current: int | None = None
+        self.granted: Granted | None = None
+
+
+class Judging:
+    """Give it every op of controller, nemesis and servers that concerns the group, in order and with typed values."""
+
+    def __init__(self, cluster: ClusterState, promises: Sequence[Promise]) -> None:
+        self.cluster = cluster
+        self.promises = promises
+        reported = [promise for promise in promises if of_reports(promise)]
+        others = [promise for promise in reported if promise.states != OF_LEADERS]
+        self._feeds: dict[type, list[Feed]] = {
+            kind: [promise.feed for promise in others if kind in promise.takes] for kind in EVERY
+        }
+        self._every = _feeds(reported, EVERY_STATE)
+        self._of_leaders = _feeds(reported, OF_LEADERS)
+        self._of_memory = _feeds(reported, OF_MEMORY)
+        self._of_the_world = _feeds(reported, OF_THE_WORLD)
+        self._said: dict[Process, _SaidBefore] = {host: _SaidBefore() for host in cluster.run.ensemble}
+
+    def feed(self, op: Op) -> None:
+        """Takes an op that is no `state`, after the world has."""
+        said, kind = self._said.get(op.process), type(op.value)
+        if said is not None:
+            said.known = False
+            if said.leads and (kind is Started or kind is Stopped):
+                said.leads = False
+                for feed in self._of_leaders:
+                    feed(op)
+        for feed in self._feeds[kind]:
+            feed(op)
+
+    def state(self, op: Op, state: State) -> None:
+        """Takes a `state`, whose value is given besides, and hands it to the world first."""
+        if self.cluster.feed_state(op, state):
+            for feed in self._of_the_world:
+                feed(op)
+        for feed in self._every:
+            feed(op)
+        said, leads = self._said[op.process], state.role == "LEADING"
+        if leads or said.leads:
+            said.leads = leads
+            for feed in self._of_leaders:
+                feed(op)
+        accepted, current, granted = state.accepted_epoch, state.current_epoch, state.granted
+        if not said.known or accepted != said.accepted or current != said.current or granted != said.granted:
+            said.known, said.accepted, said.current, said.granted = True, accepted, current, granted
+            for feed in self._of_memory:
+                feed(op)
+
+
+def _feeds(promises: Sequence[OfReports], states: str) -> list[Feed]:
+    return [promise.feed for promise in promises if promise.states == states and State in promise.takes]
