@@ -39,15 +39,16 @@ test: $(STAMP) host-packages test-packages
 	-$(VENV)/bin/onethrone images build
 	@$(MAKE) --no-print-directory --jobs=2 --keep-going test-lab test-rest
 
-# The tests in tests/lab mostly wait for hosts, and the others mostly compute.  So the two halves run side by side, and
+# The tests marked `lab` mostly wait for hosts, and the others mostly compute.  So the two halves run side by side, and
 # the second yields the processor to the first, which holds servers to a time.
-PYTEST = $(VENV)/bin/python -m pytest -m "not attach and not benchmark and not long_journey and not vms" -n $(TESTERS) --dist loadfile --durations=20
+IN_CI = not attach and not benchmark and not long_journey and not vms
+PYTEST = $(VENV)/bin/python -m pytest -n $(TESTERS) --dist loadfile --durations=20
 
 test-lab:
-	$(PYTEST) tests/lab $(PYTEST_ARGS)
+	$(PYTEST) -m "lab and $(IN_CI)" $(PYTEST_ARGS)
 
 test-rest:
-	nice -n 5 $(PYTEST) --ignore tests/lab $(PYTEST_ARGS)
+	nice -n 5 $(PYTEST) -m "not lab and $(IN_CI)" $(PYTEST_ARGS)
 
 # Each loop ends with the shell that started it, however that ends.
 loaded: $(STAMP) host-packages test-packages compiled
@@ -60,10 +61,10 @@ check: $(STAMP)
 
 vms: $(STAMP) host-packages test-packages
 	@tools/require qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils
-	$(VENV)/bin/python -m pytest -m vms tests/lab/test_vms*.py tests/lab/test_every_kind.py $(PYTEST_ARGS)
+	$(VENV)/bin/python -m pytest -m vms tests/harness/hosts/provision/test_vms*.py tests/harness/hosts/provision/test_every_kind.py $(PYTEST_ARGS)
 
 attach: $(STAMP) host-packages test-packages
-	$(VENV)/bin/python -m pytest -m attach tests/lab/test_attach.py tests/lab/test_attach_containers.py $(PYTEST_ARGS)
+	$(VENV)/bin/python -m pytest -m attach tests/harness/runs/test_attach.py tests/harness/runs/test_attach_containers.py $(PYTEST_ARGS)
 
 journeys: $(STAMP) host-packages test-packages
 	$(VENV)/bin/python -m pytest tests/journeys $(PYTEST_ARGS)

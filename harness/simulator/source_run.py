@@ -1,7 +1,7 @@
 """What a schedule, or a run's folder, says of the runs that are to come: faults, ensemble, settings, and planted bug.
 
 given(Path("results/latest"))            a run, simulated or on hosts: all that it was
-given(Path("tests/lab/schedules/x.json"))   a schedule alone: its faults and the number of its servers
+given(Path("tests/schedules/x.json"))   a schedule alone: its faults and the number of its servers
 """
 
 from __future__ import annotations

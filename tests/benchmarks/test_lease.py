@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.hosts.provision.lab import Lab
-from tests.lab.test_run import in_the_middle, ours, until
+from tests.support.lab_runs import in_the_middle, ours, until
 
 LEASE_S = 5.0
 ROUNDS = 3

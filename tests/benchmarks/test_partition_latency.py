@@ -14,7 +14,7 @@ import pytest
 
 from onethrone.nemesis.faults import Fault, resolve
 from onethrone.nemesis.targets import View
-from tests.lab.injected import DEADLINE_S, ensemble
+from tests.support.injectors import DEADLINE_S, ensemble
 
 ROUNDS = 60
 SHAPES = ("halves", "majorities-ring", "isolate", "bridge")

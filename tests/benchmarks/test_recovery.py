@@ -22,7 +22,7 @@ import pytest
 
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
-from tests.ensembles import SETTINGS, LabServers, Servers
+from tests.support.ensembles import SETTINGS, LabServers, Servers
 
 KILLS = 20
 RATIO_MAX = 0.65

@@ -19,8 +19,8 @@ from onethrone.harness.replay.messages import Exchange
 from onethrone.harness.report.build import build
 from onethrone.harness.report.messages import MESSAGES_MAX, columns
 from onethrone.harness.report.page import render
-from tests.browser.conftest import ARGS
-from tests.browser.stories import S, an_hour
+from tests.support.browser import ARGS
+from tests.support.stories import S, an_hour
 
 TRANSITIONS = 100_000
 HOSTS = ["n1", "n2", "n3", "n4", "n5"]

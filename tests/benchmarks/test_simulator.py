@@ -15,7 +15,7 @@ from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.knobs import Knobs
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.worker import make_processes
-from tests.harness.simulated import Ensemble
+from tests.support.simulated import Ensemble
 
 SIMULATED_S_A_S = 2500
 SEEDS = 60

@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from tests.lab.injected import DEADLINE_S, DIRECTORY, ensemble
+from tests.support.injectors import DEADLINE_S, DIRECTORY, ensemble
 
 ROUNDS = 60
 SERVER = f"""

@@ -12,9 +12,9 @@ from onethrone.checker.intervals import Spells
 from onethrone.checker.promises.durability import FAILED, Values
 from onethrone.checker.results import Reason, Result, unreported
 from onethrone.checker.verdict import check
+from tests.checker.clock_errors import SECOND, assert_spans, report, split
 from tests.checker.story import Story, good
-from tests.checker.test_clock_errors import SECOND, assert_spans, report, split
-from tests.checker.test_proof import violations
+from tests.checker.verdicts import violations
 
 
 def test_a_value_that_was_acknowledged_without_an_invoke_must_not_be_lost(tmp_path: Path) -> None:

@@ -15,13 +15,8 @@ import pytest
 
 from onethrone.checker.history import HistoryError
 from onethrone.checker.history.reader import WHY_MAX
+from tests.checker.led_history import led
 from tests.checker.story import Story, cut, good
-
-
-def led(**run: Any) -> Story:
-    story = Story(3, **run)
-    story.elect("n3", epoch=1, at=0.5)
-    return story
 
 
 def broken_with(n3_says: list[dict[str, Any]], folder: Path) -> list[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from pathlib import Path
 from typing import Any
 
@@ -11,25 +10,8 @@ import pytest
 from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build
+from tests.checker.many_groups import HOSTS, told_of
 from tests.checker.story import Story, good
-
-
-def told_of(groups: dict[str, list[str]], story: Story, declared: Any = None) -> Story:
-    """The same run, in which each group does what the one of the story does."""
-    story.told[0][2].value["groups"] = groups if declared is None else declared
-    told = []
-    for at, number, op in story.told:
-        of = groups if op.f in ("state", "stored") else (None,)
-        for group in of:
-            twin = copy.copy(op)
-            if group is not None:
-                twin.value = {**op.value, "group": group}
-            told.append((at, number, twin))
-    story.told = told
-    return story
-
-
-HOSTS = ["n1", "n2", "n3"]
 
 
 def test_two_groups_may_have_a_leader_each_in_the_same_epochs(tmp_path: Path) -> None:

@@ -12,8 +12,8 @@ from onethrone.checker.history import HistoryError, Op, ReorderBuffer, Writer, e
 from onethrone.checker.promises import stepping_down
 from onethrone.checker.reported_errors import ReportedErrors
 from onethrone.checker.verdict import check
+from tests.checker.many_groups import HOSTS, told_of
 from tests.checker.story import Story, cut, good
-from tests.checker.test_groups import HOSTS, told_of
 
 
 def test_late_leaders_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

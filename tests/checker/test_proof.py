@@ -9,13 +9,9 @@ import pytest
 
 from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.promises.durability import LISTED_MAX
-from onethrone.checker.results import Violation
 from onethrone.checker.servers import FOR_EVER
 from tests.checker.story import CONVERGENCE_S, Story, good
-
-
-def violations(story: Story, promise: str, folder: Path) -> list[Violation]:
-    return [v for v in story.check(folder).violations if v.promise == promise]
+from tests.checker.verdicts import violations
 
 
 def test_a_lost_value_comes_with_all_that_shows_it_committed(tmp_path: Path) -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.checker.led_history import led
 from tests.checker.story import good
-from tests.checker.test_forged import led
 
 
 def test_a_line_that_could_not_be_used_makes_the_verdict_unknown_though_the_counts_agree(tmp_path: Path) -> None:

@@ -5,7 +5,6 @@ Everything goes through the command line, so that these tests outlive every move
 
 from __future__ import annotations
 
-import gzip
 import http.client
 import json
 import os
@@ -22,17 +21,10 @@ from typing import Any
 
 import pytest
 
-V0_1 = Path(__file__).with_name("v0_1")
-ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+from tests.compat.files import ONETHRONE, V0_1, history, onethrone, read
+
 EMITTED = ("shrunk-epochs/small/test_forgets_epoch.py", "shrunk-history/small/test_trunc_skipped.py")
 SEEDS_OF_A_BATCH = 12
-
-
-def onethrone(*words: str | Path, code: int, or_code: int | None = None) -> str:
-    """What it prints, having ended with one of these codes."""
-    ended = subprocess.run([*ONETHRONE, *map(str, words)], capture_output=True, text=True, timeout=200, check=False)
-    assert ended.returncode in (code, or_code), f"{words}: exit code {ended.returncode}\n{ended.stdout}{ended.stderr}"
-    return ended.stdout
 
 
 def unpacked(folder: Path) -> Path:
@@ -79,11 +71,6 @@ def runs(results: Path, having: str) -> list[Path]:
     return found
 
 
-def read(path: Path) -> dict[str, Any]:
-    document: dict[str, Any] = json.loads(path.read_bytes())
-    return document
-
-
 def code_of(verdict: dict[str, Any]) -> int:
     return {True: 0, False: 1, "unknown": 2}[verdict["valid"]]
 
@@ -99,12 +86,6 @@ def violations(verdict: dict[str, Any]) -> set[tuple[int, tuple[int, ...]]]:
             ops = () if name in ("convergence", "stepping-down") else violation["ops"]
             found.add((violation["time"], tuple(ops)))
     return found
-
-
-def history(run: Path) -> list[str]:
-    file = run / "history.jsonl"
-    lines = file.read_bytes() if file.exists() else gzip.decompress((run / "history.jsonl.gz").read_bytes())
-    return lines.decode().splitlines()
 
 
 # ---- histories -----------------------------------------------------------------------------------------------------

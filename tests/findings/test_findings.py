@@ -9,7 +9,7 @@ from onethrone.harness.plan.file import load
 from onethrone.nemesis import schedule
 from tests.findings import failover
 from tests.findings.__main__ import FINDINGS, HERE, PAGE, note
-from tests.harness.test_failover import measured, row
+from tests.support.failover_results import measured, row
 
 
 @pytest.mark.parametrize("name", FINDINGS)

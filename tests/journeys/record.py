@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from onethrone.harness.hosts.provision.lab import Lab
-from tests.harness.campaigns import ONETHRONE, until
+from tests.support.campaigns import ONETHRONE, until
 
 HERE = Path(__file__).parent
 RECORDED = HERE / "recorded"

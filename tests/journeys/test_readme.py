@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.ending import until_it_ends
-from tests.harness.campaigns import ONETHRONE
+from tests.support.campaigns import ONETHRONE
+from tests.support.ending import until_it_ends
 
 README = (Path(__file__).parents[2] / "README.md").read_text(encoding="utf-8")
 RECIPES = [

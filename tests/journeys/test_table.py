@@ -23,10 +23,10 @@ from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS as FAULT_KINDS
 from onethrone.nemesis.faults import Fault
-from tests.harness.serving import get
 from tests.journeys import record
 from tests.journeys.command import Ended, onethrone
 from tests.journeys.kinds import KINDS, QUICKLY
+from tests.support.serving import get
 
 # ---- the page --------------------------------------------------------------------------------------------------------
 

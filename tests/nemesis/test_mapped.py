@@ -1,4 +1,4 @@
-"""A small disk for a server's data that can be slow or fail; tests/lab/test_vms.py has the kernel do it."""
+"""A small disk for a server's data that can be slow or fail; `make vms` has the kernel do it."""
 
 from __future__ import annotations
 

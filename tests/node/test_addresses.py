@@ -27,7 +27,7 @@ from onethrone.node.config import Config, Member
 from onethrone.node.protocol.events import Connected, Dial, Event, Lost
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import ELECTION, QUORUM
-from tests.addresses import network
+from tests.support.addresses import network
 
 DEADLINE_S = 60.0
 PORT = 23888

@@ -23,8 +23,8 @@ from onethrone.node.protocol.server import Server
 from onethrone.node.wire import packets
 from onethrone.node.wire.frames import V1, encode
 from onethrone.node.wire.messages import InitialMessage
-from tests.addresses import network
-from tests.ensembles import Servers
+from tests.support.addresses import network
+from tests.support.ensembles import Servers
 
 THREE = dict.fromkeys(("n1", "n2", "n3"), "onethrone")
 DEADLINE_S = 90.0

@@ -20,7 +20,7 @@ from onethrone.harness.common.archive import build
 from onethrone.harness.workloads.base import Failed, Unknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
 from onethrone.nemesis.injector import capabilities, linux
-from tests.addresses import network
+from tests.support.addresses import network
 
 DEADLINE_S = 90.0
 

@@ -10,8 +10,8 @@ import pytest
 
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.node.wire import jute, packets
-from tests.ensembles import Servers
-from tests.node.test_hostile_load import answers, create, request, session
+from tests.node.client_requests import answers, create, request, session
+from tests.support.ensembles import Servers
 
 SETTINGS = "minSessionTimeout=16000\nmaxSessionTimeout=90000\nmaxClientCnxns=3\n"
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from onethrone.node.config import OBSERVER, Config, Member
 from onethrone.node.properties import ConfigError
 from onethrone.node.zoo_cfg import load
-from tests.addresses import network
+from tests.support.addresses import network
 
 THREE = "server.1=n1:2888:3888\nserver.2=n2:2888:3888:participant\nserver.3=n3:2888:3888\n"
 

@@ -1,4 +1,4 @@
-"""Files of Java properties, as java.util.Properties reads them (the oracle: tests/interop/test_zoo_cfg.py)."""
+"""Files of Java properties, as java.util.Properties reads them (the oracle is `test_zoo_cfg.py`)."""
 
 from __future__ import annotations
 

@@ -11,7 +11,6 @@ import os
 import re
 import select
 import socket
-import struct
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -38,15 +37,12 @@ from onethrone.node.wire.messages import (
     Notification,
     QuorumPacket,
 )
-from tests.ensembles import SETTINGS, Servers
+from tests.node.client_requests import DEADLINE_S, SESSION_MS, answers, create, request, session
+from tests.support.ensembles import SETTINGS, Servers
 
 THREE = dict.fromkeys(("n1", "n2", "n3"), "onethrone")
-DEADLINE_S = 120.0
 PATIENT = msgspec.structs.replace(SETTINGS, sync_limit=40)
 """To write 20 MB three times over may take a busy machine more than the 4 s of `SETTINGS`."""
-SESSION_MS = 120_000
-"""No session ends because this machine is busy."""
-CONNECT = struct.pack(">iqiqi16s", 0, 0, SESSION_MS, 0, 16, bytes(16))
 ANSWER_S = 1.0
 """Maximum CPU time that a server may spend on other work before it answers."""
 COUNT_SYNCS = """
@@ -73,36 +69,6 @@ def three(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Servers]:
         servers.start()
         servers.wait_until_all_serve()
         yield servers
-
-
-def frame(record: bytes) -> bytes:
-    return struct.pack(">i", len(record)) + record
-
-
-def request(xid: int, kind: int, record: bytes) -> bytes:
-    return frame(struct.pack(">ii", xid, kind) + record)
-
-
-def create(xid: int, path: str, data: bytes = b"") -> bytes:
-    return request(xid, packets.CREATE, packets.encode_create_request(packets.CreateRequest(path, data)))
-
-
-def session(servers: Servers, host: str) -> socket.socket:
-    connection = socket.create_connection((servers.places[host].address, servers.client_port), DEADLINE_S)
-    connection.sendall(frame(CONNECT))
-    return connection
-
-
-def answers(connection: socket.socket, count: int, *, first: bool = True) -> Iterator[tuple[int, int]]:
-    """xid and error of `count` answers.  The `first` call on a connection also reads the connect response."""
-    file = connection.makefile("rb")
-    for _ in range(count + first):
-        head = file.read(4)
-        assert len(head) == 4, "the server has closed the connection"
-        answer = file.read(struct.unpack(">i", head)[0])
-        if len(answer) != 36:
-            xid, _, error = struct.unpack_from(">iqi", answer)
-            yield xid, error
 
 
 def cpu_s(pid: int) -> float:

@@ -27,7 +27,7 @@ from onethrone.node.wire.messages import (
     SnapshotStream,
 )
 from onethrone.node.wire.packets import PROTOCOL_VERSION, LearnerInfo, encode_learner_info, encode_snapshot
-from tests.addresses import network
+from tests.support.addresses import network
 
 DEADLINE_S = 30.0
 HELLO = InitialMessage(V1, 9, (("127.0.0.1", 3888),))

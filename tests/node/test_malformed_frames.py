@@ -27,7 +27,7 @@ import pytest
 
 from onethrone.node.wire.frames import V1, V2, encode
 from onethrone.node.wire.messages import ACK, FOLLOWERINFO, PING, SNAP, InitialMessage, Notification, QuorumPacket
-from tests.ensembles import SETTINGS, Servers
+from tests.support.ensembles import SETTINGS, Servers
 
 FRAMES = int(os.environ.get("ONETHRONE_MALFORMED_FRAMES", "2000"))
 WORKERS = 4

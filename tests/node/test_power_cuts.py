@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from onethrone.node import bugs
 from onethrone.node.agent.storage import Disk, StorageEffect, StorageError
 from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
-from tests.node.test_storage import EMPTY, LIFE, live, restart, txn
+from tests.node.stored import EMPTY, LIFE, live, restart, txn
 
 FORGETFUL = sorted(name for name in bugs.names() if bugs.load(name).unsynced)
 

@@ -2,7 +2,7 @@
 
 `ssh -G` is asked, because it alone knows Include, Match, canonical names and the defaults of this machine.  Its answer
 is not final: OpenSSH expands names, falls back and selects after it.  The rules that follow it (OpenSSH 9.2;
-tests/harness/test_ssh_oracle.py holds each of them against the real `ssh`):
+tests/harness/hosts/ssh/test_oracle.py holds each of them against the real `ssh`):
 
 1.  IdentityFile, CertificateFile and GlobalKnownHostsFile are printed as they were written.  OpenSSH expands `~`, then
     `${VARIABLE}` and `%` tokens.  The home directory is the password database's, not $HOME.

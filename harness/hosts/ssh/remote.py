@@ -8,7 +8,7 @@
     injector.send_line(b'{"id": 1, "do": "hello"}')
     injector.read_line(deadline_s=5)
 
-The rules, each of which was paid for (paramiko 5.1, OpenSSH 9.2; tests/harness/test_ssh_*.py hold them):
+The rules, each of which was paid for (paramiko 5.1, OpenSSH 9.2; tests/harness/hosts/ssh/ holds them):
 
 1. We make the socket: TCP_NODELAY (a command takes 3 ms instead of 46), TCP_USER_TIMEOUT (a black hole is noticed).
 2. Everything has a deadline: TCP, banner, authentication, opening a channel, starting a command (for whose answer

@@ -42,7 +42,9 @@ logging it: after a start, after an unreadable line, and after a role that ended
 
 Layouts.  Of a line, only its *envelope* differs: that of log4j with and without `[myid:1]`, that of logback (whose
 class is `o.a.z.s.q.Learner$LeaderConnector@384`), and those of Kafka, Hadoop and HBase.  Docker, Docker Compose and
-journald put something before it.  `tests/interop/logs/` has samples.  The class counts without its package and without
+journald put something before it.
+`tests/harness/systems/zookeeper/logs/` has samples.
+The class counts without its package and without
 its inner classes.  Up to 3.5.9 there are no phases (`FOLLOWING` is all), so a follower's is unknown.  Without the TRACE
 lines a follower's epoch is unknown.
 

@@ -1,0 +1,34 @@
+"""Fixtures that the tests of several packages share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from tests.support.ensembles import Servers
+
+pytest.register_assert_rewrite("tests.support")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def consent(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Many lab tests reach their hosts through an OpenSSH config of their own: `run --yes-i-own-these-hosts`."""
+    with pytest.MonkeyPatch.context() as environment:
+        if request.node.get_closest_marker("lab"):
+            environment.setenv("ONETHRONE_RUN_OWN_HOSTS", "1")
+        yield
+
+
+@pytest.fixture(scope="module")
+def zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
+    """An ensemble of three real ZooKeeper servers.  It is shared because each JVM takes a second of CPU to start."""
+    from tests.support.ensembles import Servers
+
+    hosts = {"n1": "zookeeper", "n2": "zookeeper", "n3": "zookeeper"}
+    with Servers(tmp_path_factory.mktemp("zookeeper"), hosts) as servers:
+        servers.start()
+        servers.wait_until_all_serve()
+        yield servers

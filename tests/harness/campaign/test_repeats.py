@@ -1,0 +1,147 @@
+"""A run that is unknown because of its hosts is repeated once; the repeat counts, and every output lists both."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree as ET
+
+import msgspec
+import pytest
+
+from onethrone.harness.campaign import coverage, host_run, markdown, report
+from onethrone.harness.campaign import outcome as outcomes
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.journal import SPEC, Job, WorkSpec
+from onethrone.harness.campaign.ledger import Books
+from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.tally import DONE
+from onethrone.harness.campaign.verdict import decide
+from tests.support.campaign_folders import PLAN_OF_ONE, night
+from tests.support.paths import HISTORIES
+
+
+def history(name: str = "good-run", **end: Any) -> str:
+    """A recorded history, with these fields in its last op."""
+    *ops, last = map(json.loads, (HISTORIES / f"{name}.jsonl").read_text().splitlines())
+    return "".join(f"{json.dumps(op)}\n" for op in [*ops, last | {"value": last["value"] | end}])
+
+
+GOOD, BROKEN = history(), history("bad-two-leaders-in-one-epoch", hindered={"n1": "its port is closed"})
+HINDERED = history(hindered={"n1": "its port is closed"})
+
+
+@pytest.fixture
+def books(tmp_path: Path) -> Iterator[Books]:
+    """Of a night whose canary was found."""
+    opened = Books(night(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
+    yield opened
+    opened.close()
+
+
+def judged(books: Books, job: Job, text: str = "", how: str = "whole", **printed: Any) -> CountedOutcome:
+    """Judges and counts a run that left this history, and printed this."""
+    folder = books.folder / "runs" / job.id
+    run = folder / job.id / "20261201T210000Z"
+    run.mkdir(parents=True)
+    (folder / SPEC).write_bytes(msgspec.json.encode(WorkSpec(job)))
+    (folder / "out").write_text(json.dumps(printed))
+    if text:
+        (run / "history.jsonl").write_text(text)
+        (run / "report.html").touch()
+    host_run.judge(books.folder, folder, how, "" if how == "whole" else "it ended early")
+    found = outcomes.load(folder)
+    assert found is not None
+    books.count(job, found)
+    return found
+
+
+def first_run(books: Books) -> Job:
+    return books.next_run("hosts", "lab:3").job
+
+
+@pytest.mark.parametrize(
+    ("text", "how", "printed", "repeats"),
+    [
+        (HINDERED, "whole", {}, 1),
+        (history(streams={}), "whole", {}, 1),
+        (history(complete=False), "failed", {"hosts_failed": True}, 1),
+        ("", "failed", {"error": "n1: gone", "hosts_failed": True}, 1),
+        ("", "late", {}, 1),
+        ("", "failed", {"error": "hosts: a defect of ours, whatever it says"}, 0),
+        (history(complete=False), "failed", {}, 0),
+        (HINDERED, "cut", {}, 0),
+        (BROKEN, "whole", {}, 0),
+        (GOOD, "whole", {}, 0),
+    ],
+    ids=lambda value: value if isinstance(value, str) and len(value) < 9 else "",
+)
+def test_only_a_run_that_its_hosts_made_unknown_is_repeated(
+    books: Books, text: str, how: str, printed: dict[str, Any], repeats: int
+) -> None:
+    judged(books, first_run(books), text, how, **printed)
+    assert sum(bool(each.job.repeats) for each in books.waiting) == repeats
+
+
+@pytest.mark.parametrize(
+    ("text", "valid", "word", "tag"),
+    [(GOOD, True, "valid", None), (HINDERED, "unknown", "unknown", "error"), (BROKEN, False, "invalid", "failure")],
+    ids=["valid", "unknown", "invalid"],
+)
+def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
+    books: Books, text: str, valid: object, word: str, tag: str | None
+) -> None:
+    first = first_run(books)
+    judged(books, first, HINDERED)
+    assert decide(books.plan, books.tally).valid == "unknown"
+    report.write(books.folder)  # an early report, whose sums the last one goes on from
+    repeat = books.waiting.pop().job
+    assert msgspec.structs.replace(repeat, id=first.id, repeats="") == first
+    judged(books, repeat, text)
+    assert not any(each.job.is_run for each in books.waiting), "there is no second repeat"
+
+    report.write(books.folder)
+    summary = json.loads((books.folder / "summary.json").read_bytes())
+    assert (summary["valid"], summary["runs"]["hosts"]["runs"], summary["runs"]["hosts"][word]) == (valid, 1, 1)
+    assert [(each["id"], each["by"], each["word"]) for each in summary["repeats"]] == [(first.id, repeat.id, word)]
+    assert first.id not in [each["id"] for each in summary["unknowns"]]
+    cases = ET.parse(books.folder / "junit.xml").findall("testsuite[@name='hosts']/testcase")
+    assert [next((child.tag for child in case), None) for case in cases] == ["skipped", tag]
+    assert f"repeats {first.id}" in (books.folder / "report.html").read_text()
+    assert f"{repeat.id} repeated it, and is {word}" in markdown.of_night(books.folder)
+
+
+@pytest.mark.parametrize("killed", ["before it was planned", "before it began", "while it ran"])
+def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
+    tmp_path: Path, killed: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    books = Books(night(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
+    first = first_run(books)
+    if killed == "before it was planned":
+        monkeypatch.setattr(books, "plan_repeats", lambda: None)
+    judged(books, first, HINDERED)
+    if killed == "while it ran":
+        judged(books, books.waiting.pop().job, GOOD, "cut")
+    books.close()
+
+    controller = Controller(books.folder, PLAN_OF_ONE, 0.0, lambda _: None)
+    try:
+        controller._take_up()
+        controller._halt(DONE)
+        (repeat,) = controller.books.waiting
+        assert (repeat.job.repeats, repeat.job.seed) == (first.id, first.seed)
+        assert controller._follow_ups_left()
+        assert controller._is_ready(repeat, controller.places[0], 1.0)
+        assert decide(PLAN_OF_ONE, controller.books.tally).valid == "unknown"
+    finally:
+        controller.books.close()
+
+
+def test_coverage_that_cannot_be_counted_does_not_cost_the_verdict(
+    books: Books, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(coverage, "read_history", lambda _: 1 / 0)
+    found = judged(books, first_run(books), BROKEN)
+    assert (found.invalid, found.runs) == (1, 1)

@@ -1,0 +1,266 @@
+"""One object decides what a campaign came to, and every output of the campaign says the same."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree as ET
+
+import msgspec
+import pytest
+
+from onethrone.checker.reported_errors import ReportedError
+from onethrone.harness.campaign import places
+from onethrone.harness.campaign.controller import Controller
+from onethrone.harness.campaign.journal import Job
+from onethrone.harness.campaign.outcome import CountedOutcome, Failure
+from onethrone.harness.campaign.outcome import save as save_outcome
+from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, InSimulator, OnHosts, Setting, load
+from onethrone.harness.campaign.report import write as write_report
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.tally import DONE, Tally, add_up
+from onethrone.harness.campaign.verdict import CampaignVerdict, decide
+from onethrone.harness.plan.schema import EnsemblePlan
+from tests.support.campaign_folders import run_of
+from tests.support.outputs import VALID, command, pages_say
+
+Entries = list[tuple[str, dict[str, Any]]]
+
+ON_HOSTS = CampaignPlan(hosts=OnHosts(ensembles=("lab:3",)), simulator=InSimulator(processes=0))
+"""A plan of one place, which `run_of` runs at."""
+BEGUN: Entries = [("session", {"pid": 1, "length_s": 9})]
+
+
+def feed(*entries: tuple[str, dict[str, Any]]) -> Tally:
+    found = Tally()
+    for at, (what, about) in enumerate(entries, 1):
+        found.feed({"at": float(at), "what": what, **about})
+    return found
+
+
+def counted(job: Job, **runs: Any) -> Entries:
+    return [("plan", {"job": msgspec.to_builtins(job)}), ("count", {"id": job.id, "runs": runs})]
+
+
+def over(why: str = DONE) -> Entries:
+    return [("over", {"why": why})]
+
+
+CANARY = counted(run_of(1, canary=True, bug="half-quorum"), invalid=1)
+CANARY_FAILED = counted(run_of(10, canary=True, bug="half-quorum"), unknown=1, harness=1)
+PASSED = counted(run_of(2), valid=1)
+CUT = counted(run_of(3), cut=1)
+FAILED_IN_THE_HARNESS = counted(run_of(4), unknown=1, harness=1)
+UNKNOWN = counted(run_of(6), unknown=1)
+BROKEN = counted(run_of(5), invalid=1)
+
+
+def verdict(*entries: Entries, plan: CampaignPlan = ON_HOSTS) -> CampaignVerdict:
+    return decide(plan, feed(*BEGUN, *(entry for group in entries for entry in group)))
+
+
+def test_invalid_beats_unknown_beats_valid_and_what_the_campaign_cut_counts_against_nobody() -> None:
+    assert verdict(CANARY, PASSED, CUT, over()).valid is True
+    assert verdict(CANARY, PASSED, UNKNOWN).valid == "unknown"
+    assert "because the harness failed" in verdict(CANARY, PASSED, FAILED_IN_THE_HARNESS).sentence
+    assert verdict(CANARY, PASSED, UNKNOWN, BROKEN).valid is False
+    assert verdict(PASSED).valid == "unknown"  # the canary never flew
+    assert verdict(CANARY).valid == "unknown"  # nothing was run
+    assert verdict(CANARY, PASSED, over("interrupted")).valid == "unknown"
+
+
+def test_a_batch_that_was_begun_and_not_counted_may_hold_a_violation_so_the_campaign_is_unknown() -> None:
+    batch = msgspec.structs.replace(run_of(7), kind="simulate")
+    planned: Entries = [("plan", {"job": msgspec.to_builtins(batch)})]
+    assert verdict(CANARY, PASSED, planned, over()).valid is True
+    begun = verdict(CANARY, PASSED, planned, [("begin", {"id": batch.id})], over())
+    assert begun.valid == "unknown"
+    assert "1 batch was begun and not counted" in begun.sentence
+
+
+def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came() -> None:
+    def broke(number: int, promise: str, times: int) -> Entries:
+        failure = Failure(Signature(promise, "shape", "onethrone"), "message", number, 1.0)
+        new = [msgspec.to_builtins(failure)]
+        return counted(run_of(number), invalid=times, new=new, groups={failure.signature.key: times})
+
+    found = verdict(CANARY, broke(2, "convergence", 9), broke(3, "unique-leader", 1), broke(4, "epochs", 3))
+    assert [group.failure.signature.promise for group in found.groups] == ["epochs", "unique-leader", "convergence"]
+
+
+def test_a_place_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_unknown() -> None:
+    two = msgspec.structs.replace(ON_HOSTS, hosts=OnHosts(ensembles=("lab:3", "n1,n2,n3")))
+    failed = run_of(7)
+    failed.place = "n1,n2,n3"
+    found = verdict(CANARY, PASSED, over(), plan=two)
+    assert found.valid == "unknown"
+    assert found.doubts == ("the ensemble n1,n2,n3 gave no run",)
+    found = verdict(CANARY, PASSED, counted(failed, unknown=1, harness=1), over(), plan=two)
+    assert found.valid == "unknown"
+    assert found.doubts[0] == "the ensemble n1,n2,n3 gave no run: 1 try failed in the harness"
+
+
+def test_a_night_in_which_only_the_simulator_ran_is_unknown_where_the_plan_names_hosts() -> None:
+    """The expired key at 22:00: every canary on hosts fails, and so no run on hosts is ever begun."""
+    both = msgspec.structs.replace(ON_HOSTS, simulator=InSimulator(processes=1))
+    canary_on_hosts = counted(run_of(1, canary=True, bug="half-quorum"), unknown=1, harness=1)
+    simulated_canary = counted(run_of(1, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
+    simulated = counted(run_of(2, "simulate", seeds=180), valid=180)
+    found = verdict(canary_on_hosts, simulated_canary, simulated, over(), plan=both)
+    assert found.valid == "unknown"
+    assert found.exit_code == 2
+    assert found.harness_failed == 1
+    assert found.blind == ("hosts",)
+
+
+def test_a_canary_that_was_found_is_no_run_of_its_place() -> None:
+    both = msgspec.structs.replace(ON_HOSTS, simulator=InSimulator(processes=1))
+    simulated_canary = counted(run_of(3, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
+    simulated = counted(run_of(2, "simulate", seeds=180), valid=180)
+    found = verdict(CANARY, simulated_canary, simulated, over(), plan=both)
+    assert found.valid == "unknown"
+    assert found.doubts == ("the ensemble lab:3 gave no run",)
+
+
+def test_a_setting_that_never_ran_is_in_doubt_whether_or_not_it_plants_a_bug() -> None:
+    for other in (Setting(name="other"), Setting(name="other", ensemble=EnsemblePlan(bug="half-quorum"))):
+        found = verdict(CANARY, PASSED, over(), plan=msgspec.structs.replace(ON_HOSTS, settings=(Setting(), other)))
+        assert (found.valid, found.doubts) == ("unknown", ("setting 'other' gave no run",))
+
+
+def test_a_canary_that_was_not_found_is_named() -> None:
+    missed = counted(run_of(1, canary=True, bug="half-quorum"), valid=1)
+    found = verdict(missed, PASSED, over())
+    assert "the canary half-quorum was not found in 1 run" in found.sentence
+
+
+def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_was_not_found_unknown() -> None:
+    planted = msgspec.structs.replace(ON_HOSTS, settings=(Setting(), Setting(name="planted", expect=VIOLATION)))
+    job = run_of(8, bug="half-quorum")
+    job.setting = "planted"
+    found = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
+    assert (found.valid, found.exit_code) == (True, 0)
+    assert "1 run that had to break one" in found.sentence
+    assert verdict(CANARY, PASSED, counted(job, valid=1), over(), plan=planted).valid == "unknown"
+    assert verdict(CANARY, PASSED, over(), plan=planted).valid == "unknown"  # it never ran
+    unexpected = msgspec.structs.replace(ON_HOSTS, settings=(Setting(), Setting(name="planted")))
+    assert verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=unexpected).valid is False
+    assert verdict(CANARY, counted(job, invalid=1), BROKEN, over(), plan=planted).valid is False
+
+
+COMPLAINT = ReportedError("write out of order", 229, ["n2"], 7, 3_000_000_000, "Current zxid 7")
+
+ENDINGS: dict[str, tuple[list[Entries], Any]] = {
+    "valid": ([CANARY, PASSED, over()], True),
+    "invalid": ([CANARY, PASSED, BROKEN, over()], False),
+    "a run is unknown": ([CANARY, PASSED, UNKNOWN, over()], "unknown"),
+    "the harness failed": ([CANARY, PASSED, FAILED_IN_THE_HARNESS, over()], "unknown"),
+    "nothing ran": ([over()], "unknown"),
+    "only the canary ran": ([CANARY, over()], "unknown"),
+    "the canary was not found": (
+        [counted(run_of(1, canary=True, bug="half-quorum"), valid=1), PASSED, over()],
+        "unknown",
+    ),
+    "the hosts died when the canary was due": ([CANARY, PASSED, CANARY_FAILED, over()], "unknown"),
+    "the canary was found at its second try": ([CANARY_FAILED, CANARY, PASSED, over()], True),
+    "interrupted": ([CANARY, PASSED, over("interrupted")], "unknown"),
+    "cut": ([CANARY, PASSED, CUT, over()], True),
+}
+
+
+ONE_PLACE = "simulator.processes = 0\nhosts.ensembles = ['lab:3']\n"
+TWO_PLACES = ONE_PLACE.replace("'lab:3'", "'lab:3', 'lab:5'")
+TWO_SETTINGS = ONE_PLACE + "[[settings]]\nname = 'plain'\n[[settings]]\nname = 'other'\n"
+PLANTED = TWO_SETTINGS + "ensemble = { bug = 'half-quorum' }\n"
+EXPECTED = PLANTED + "expect = 'violation'\n"
+WITH_BUG = msgspec.structs.replace(run_of(8, bug="half-quorum"), setting="other")
+FOUND, MISSED = counted(WITH_BUG, invalid=1), counted(WITH_BUG, valid=1)
+
+OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
+    "an expected bug was found": (EXPECTED, FOUND, True, "1 run that had to break one and did"),
+    "an expected bug was not found": (EXPECTED, MISSED, "unknown", "was not found in 1 run"),
+    "an expected bug and another were found": (EXPECTED, FOUND + BROKEN, False, "1 of 3 runs"),
+    "a planted bug was not expected": (PLANTED, FOUND, False, "1 of 2 runs"),
+    "one of two places gave no run": (TWO_PLACES, [], "unknown", "lab:5 gave no run"),
+    "a setting gave no run": (TWO_SETTINGS, [], "unknown", "'other' gave no run"),
+}
+"""The plan, what happened besides the canary and a valid run, the verdict, and some of its words."""
+
+Says = Callable[[Any, list[Entries], str], str]
+
+
+def forged(session: Controller, entries: list[Entries]) -> Tally:
+    """A session in which this happened."""
+    for what, about in [*BEGUN, *(entry for group in entries for entry in group)]:
+        session.books.note(what, **about)
+        if what == "count":
+            folder = session.folder / "runs" / about["id"]
+            folder.mkdir()
+            runs = {key: n for key, n in about["runs"].items() if key not in ("harness", "complained")}
+            complaints = [COMPLAINT] if "complained" in about["runs"] else []
+            save_outcome(CountedOutcome(**runs, complaints=complaints), folder)
+    session.books.close()
+    write_report(session.folder)
+    return session.books.tally
+
+
+@pytest.fixture
+def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Says:
+    """Runs `onethrone campaign` on a plan, with forged entries.  Returns the sentence that every output has."""
+
+    def says(valid: Any, entries: list[Entries], plan: str) -> str:
+        monkeypatch.setattr(places, "check", lambda *_: None)
+        monkeypatch.setattr(Controller, "run", lambda session: forged(session, entries))
+        file = tmp_path / "night.toml"
+        file.write_text(plan, encoding="utf-8")
+        code, out, _ = command(capsys, "campaign", file, "--results", tmp_path)
+        folder = (tmp_path / "latest").resolve()
+        found = decide(load(file), add_up(folder))
+        assert (found.valid, VALID[found.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
+        assert out.splitlines() == [found.sentence, str(folder / "report.html")]
+        assert out.startswith(f"{found.word.capitalize()}: ")
+        said = msgspec.json.decode((folder / "summary.json").read_bytes())
+        assert (said["valid"], said["summary"], said["doubts"]) == (valid, found.sentence, list(found.doubts))
+        assert said["harness_failed"] == found.harness_failed
+        pages_say(folder, found.word, found.sentence, found.sentence)
+        suites = ET.parse(folder / "junit.xml").getroot()
+        told = {child.tag for child in next(suites.iter("testcase"))}
+        assert told == ({"failure"} if valid is False else {"error"} if valid == "unknown" else set())
+        assert (suites.get("failures") != "0", suites.get("errors") != "0") == (valid is False, bool(found.doubts))
+        again, out, _ = command(capsys, "campaign", file, "--results", tmp_path, "--json")
+        printed = msgspec.json.decode(out)
+        assert (again, printed["valid"], printed["summary"]) == (code, valid, found.sentence)
+        return found.sentence
+
+    return says
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_every_output_of_a_campaign_gives_the_same_verdict(ending: str, every_output_says: Says) -> None:
+    entries, valid = ENDINGS[ending]
+    every_output_says(valid, entries, ONE_PLACE)
+
+
+@pytest.mark.parametrize("ending", OF_PLANS)
+def test_every_output_of_a_campaign_holds_it_to_its_plan(ending: str, every_output_says: Says) -> None:
+    plan, entries, valid, words = OF_PLANS[ending]
+    assert words in every_output_says(valid, [CANARY, PASSED, entries, over()], plan)
+
+
+@pytest.mark.parametrize("fail", [False, True])
+def test_what_servers_report_is_shown_and_fails_a_campaign_only_if_its_plan_says_so(
+    fail: bool, tmp_path: Path, every_output_says: Says
+) -> None:
+    plan = f"{ONE_PLACE}fail_on_complaints = {str(fail).lower()}"
+    complained = counted(run_of(9), valid=1, complained=1)
+    sentence = every_output_says(not fail, [CANARY, PASSED, complained, over()], plan)
+    assert "servers themselves reported errors in 1 run" in sentence.lower()
+    assert sentence.startswith("Invalid: servers" if fail else "Valid: every promise")
+    page = (tmp_path / "latest" / "report.html").read_text(encoding="utf-8")
+    assert "229 writes out of order" in page
+    assert COMPLAINT.line in page
+    cases = ET.parse(tmp_path / "latest" / "junit.xml").getroot().iter("testcase")
+    assert [case.get("name") for case in cases if case.find("failure") is not None] == (
+        ["the campaign is valid", "h00009: plain, 3 servers, all, seed 9"] if fail else []
+    )

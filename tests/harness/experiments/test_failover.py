@@ -1,0 +1,379 @@
+"""`onethrone failover` without hosts: rounds read from histories, the rank test, and what is refused."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import re
+import shutil
+from contextlib import nullcontext
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from onethrone.checker.history import Op
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.cli.failover import _asked
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.experiments.failover import figures, page, ranks, words
+from onethrone.harness.experiments.failover.baseline import Baseline, judge
+from onethrone.harness.experiments.failover.figures import FILE, FailoverRow
+from onethrone.harness.experiments.failover.measuring import Measurement
+from onethrone.harness.experiments.failover.ranks import greater, least, quantile
+from onethrone.harness.experiments.failover.rounds import Round, rounds_of
+from onethrone.harness.experiments.failover.schedules import run_of
+from onethrone.harness.plan.hosts import HostsPlan
+from onethrone.harness.plan.schema import Plan, system_of
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from tests.checker.story import CONVERGENCE_S, Story, cut
+from tests.support.failover_results import measured, row
+from tests.support.paths import HISTORIES
+
+# ---- rounds ----------------------------------------------------------------------------------------------------------
+
+
+def storm() -> Story:
+    """n3 leads epoch 1, and something is written every 100 ms until 2 s."""
+    story = Story(3)
+    story.elect("n3", epoch=1, at=0.5)
+    story.phase("storm", at=1.0)
+    for value in range(10):
+        story.create(value, at=1.0 + value / 10)
+    return story
+
+
+def only_round(story: Story, at: float = 20.0) -> Round:
+    """The story's one round, which goes on until then."""
+    story.phase("majority", at=at)
+    story.end(at=at + 1)
+    [[only]] = rounds_of(story.ops).by_fault.values()
+    return only
+
+
+def killed() -> Story:
+    """The leader is killed at 2 s for 3 s, and nobody else leads yet."""
+    story = storm()
+    story.fault("f1", "kill", [{"down": ["n3"]}], begin=2.0, end=5.0, targets=["n3"], began={"n3": 2_005_000_000})
+    story.stopped("n3", at=2.01)
+    return story
+
+
+def test_a_round_lasts_from_the_fault_until_a_quorum_follows_a_leader() -> None:
+    story = killed()
+    story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
+    story.create(20, at=3.2)
+    story.create(21, at=19.9)
+    found = only_round(story)
+    assert (found.outcome, found.at_s) == ("led", 2.005)
+    assert found.without_leader_ms == pytest.approx(1045)  # from when the host began until a quorum follows
+    assert found.without_writes_ms == pytest.approx(16_700)
+    assert found.quiet_ms == pytest.approx(100)
+
+
+def test_a_leader_for_which_the_others_waited_returns_with_the_end_of_its_fault() -> None:
+    story = storm()
+    story.fault("f1", "pause", [{"paused": ["n3"]}], begin=2.0, end=3.0, targets=["n3"])
+    found = only_round(story)
+    assert found.outcome == "led"
+    assert found.without_leader_ms == pytest.approx(1000)
+
+
+def test_a_round_that_ended_before_the_bound_proves_no_missing_leader() -> None:
+    assert only_round(killed(), at=2.0 + CONVERGENCE_S - 0.5).outcome == "unknown"
+    assert only_round(killed(), at=2.0 + CONVERGENCE_S + 0.5).outcome == "no leader"
+
+
+def test_of_a_follower_that_is_cut_off_the_leader_is_not_lost() -> None:
+    story = storm()
+    story.fault("f1", "partition", cut("n1", "n2 n3"), begin=2.0, end=3.0, targets=["n1"], shape="isolate")
+    found = only_round(story)
+    assert (found.fault, found.outcome, found.without_leader_ms) == ("f1", "led", 0)
+
+
+def test_a_leader_that_a_fault_leaves_with_a_quorum_was_never_lost() -> None:
+    story = storm()
+    story.fault("f1", "partition", [{"drops": {"n1": ["n3"]}}], begin=2.0, end=3.0, targets=["n3"], shape="one-way")
+    found = only_round(story)
+    assert (found.outcome, found.without_leader_ms) == ("led", 0)
+
+
+@pytest.mark.parametrize("late", [False, True])
+def test_a_leader_that_comes_too_late_or_never_is_a_failure(late: bool) -> None:
+    story = killed()
+    if late:
+        story.elect("n2", epoch=2, at=2.1 + CONVERGENCE_S, voters="n1 n2")
+    found = only_round(story)
+    assert found.outcome == "no leader"
+    assert (found.without_leader_ms is None) is not late
+
+
+def test_of_several_elections_in_a_round_the_longest_counts() -> None:
+    story = storm()
+    story.fault("f1", "partition", cut("n3", "n1 n2"), begin=2.0, end=5.0, targets=["n3"], shape="isolate")
+    story.state("n3", "LEADING", "broadcast", at=2.5, leader=3, epoch=1, established=True)  # it does not know yet
+    story.elect("n2", epoch=2, at=3.5, voters="n1 n2")
+    story.state("n2", at=5.1)  # the old leader comes back with a higher term, and deposes the new one
+    story.elect("n1", epoch=3, at=6.0)
+    found = only_round(story)
+    assert found.outcome == "led"
+    assert found.without_leader_ms == pytest.approx(1550)
+
+
+def test_of_many_groups_the_one_that_was_made_last_is_measured() -> None:
+    """That of all servers has its new leader at 3 s, and that of the clients at 4 s."""
+    hosts = ["n1", "n2", "n3"]
+    ops = []
+    for group, at in (("all", 3.0), ("clients", 4.0)):
+        story = killed()
+        story.elect("n2", epoch=2, at=at, voters="n1 n2")
+        story.phase("majority", at=9.0)
+        story.end(at=10.0)
+        states = [op for op in story.ops if op.f == "state"]
+        for op in states:
+            op.value = {**op.value, "group": group}
+        made = Op(0, 0, "controller", "info", "group", {"group": group, "members": hosts})
+        ops += [made, *(states if group == "all" else story.ops)]
+    ops.sort(key=lambda op: (op.f != "run", op.time))
+    next(op for op in ops if op.f == "run").value["groups"] = {}
+    assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(2045)
+
+
+def test_an_unverified_fault_measures_nothing() -> None:
+    story = storm()
+    for type in ("invoke", "fail"):
+        value = {"fault": "f1", "step": "start", "hosts": ["n3"], "targets": ["n3"], "effects": [{"down": ["n3"]}]}
+        story.tell("nemesis", type, "kill", value, at=2.0)
+    found = only_round(story)
+    assert (found.outcome, found.without_leader_ms, found.without_writes_ms) == ("not verified", None, None)
+
+
+def test_a_host_without_the_processor_says_nothing_of_the_system() -> None:
+    story = killed()
+    story.tell("n1", "info", "starved", {"late_ns": 300_000_000}, at=2.2)
+    story.tell("n1", "info", "recovered", {"longest_ns": 300_000_000}, at=2.6)
+    story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
+    assert only_round(story).outcome == "starved"
+
+
+@pytest.mark.parametrize("received", [None, 9, 10])
+def test_missing_reports_leave_a_round_unknown(received: int | None) -> None:
+    """None: the history has no end, since the harness was killed."""
+    story = killed()
+    story.phase("majority", at=9.0)
+    if received is not None:
+        story.end(at=10.0, streams={host: {"sent": 10, "received": received} for host in story.hosts})
+    [only] = rounds_of(story.ops).by_fault["kill"]
+    assert only.outcome == ("no leader" if received == 10 else "unknown")
+
+
+# ---- the rank test ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("u", "choices"), [(0, 1), (1, 2), (2, 4), (3, 7), (4, 12), (5, 19)])
+def test_the_rank_test_has_the_published_values(u: int, choices: int) -> None:
+    """Mann and Whitney's table for 5 beside 5 numbers; u counts the pairs in the wrong order."""
+    before, after = [1.0, 2.0, 3.0, 4.0, 5.0], [5.5 - u, 7.0, 8.0, 9.0, 10.0]
+    assert greater(after, before) == pytest.approx(choices / math.comb(10, 5))
+
+
+def test_ties_are_counted_as_every_choice_of_ranks_counts_them() -> None:
+    after, before = [3.0, 3.0, 5.0, math.inf], [1.0, 3.0, 3.0, 4.0, 5.0]
+    numbers = [*after, *before]
+    rank = {number: sum(n < number for n in numbers) + numbers.count(number) / 2 for number in numbers}
+    sums = [sum(rank[n] for n in chosen) for chosen in itertools.combinations(numbers, 4)]
+    assert greater(after, before) == pytest.approx(sum(s >= sums[0] for s in sums) / len(sums))
+
+
+def test_large_samples_have_nearly_the_same_result(monkeypatch: pytest.MonkeyPatch) -> None:
+    after, before = [float(n % 23 + 4) for n in range(30)], [float(n % 19) for n in range(30)]
+    exact = greater(after, before)
+    monkeypatch.setattr(ranks, "EXACT_MAX", 0)
+    assert greater(after, before) == pytest.approx(exact, rel=0.25)  # this far from the middle
+    assert greater(before, before) > 0.5
+    assert greater([1.0] * 9, [1.0] * 9) == 1
+
+
+def test_a_histogram_is_ranked_as_its_numbers_are_however_many_there_are() -> None:
+    for times in (1, 100):
+        assert greater({1.0: times, 2.0: 3 * times}, {1.0: 2 * times, 0.5: 0}) == greater(
+            [1.0] * times + [2.0] * 3 * times, [1.0] * 2 * times
+        )
+    usual, slower = {100.0: 10**12, 200.0: 10**12}, {100.0: 10**12, 400.0: 10**12}
+    assert [judge(new, usual, 0.01)[1] for new in (usual, slower)] == ["not worse", "worse"]
+
+
+def test_quantiles() -> None:
+    hundred = [float(n) for n in range(100, 0, -1)]
+    assert [quantile(hundred, share) for share in (0.5, 0.9, 0.99)] == [50.5, 90, 99]
+    assert quantile([3.0, 1.0, 2.0], 0.5) == 2
+
+
+# ---- the baseline ----------------------------------------------------------------------------------------------------
+
+
+def result(after: list[float], before: list[float]) -> str:
+    """Of the lengths and the failures, whatever is worse; infinity is a round without a leader."""
+    found = {sample.result for sample in Baseline(measured(row(before)), "b").compare(measured(row(after))).samples}
+    return next(result for result in ("worse", "too few rounds", "not worse") if result in found)
+
+
+def test_a_sample_is_worse_only_if_it_is_clearly_longer() -> None:
+    before = [1000.0 + n for n in range(10)]
+    assert result([ms * 1.5 for ms in before], before) == "worse"
+    assert result([ms * 1.1 for ms in before], before) == "not worse"  # a busier machine
+    assert result(before, [ms * 1.5 for ms in before]) == "not worse"
+    assert result([*before[:19], *[3000.0] * 21], [*before] * 4) == "worse"  # half of them need a second election
+    assert result([*before[:2], *[math.inf] * 8], before) == "worse"  # no leader at all
+
+
+def test_too_few_rounds_decide_nothing() -> None:
+    assert least(4, 4) > 0.01 > least(5, 5)
+    assert result([9e9] * 4, [1.0] * 4) == "too few rounds"
+    assert result([9e9] * 5, [1.0] * 5) == "worse"
+
+
+def test_the_level_is_shared_by_all_comparisons() -> None:
+    rows = [row([1.0, 2.0]), row([1.0, 2.0], fault="pause"), row([0.0, 0.0], fault="one-way")]  # the last cannot differ
+    assert Baseline(measured(*rows), "b").compare(measured(*rows)).level == pytest.approx(0.005)
+
+
+def test_a_measurement_that_begins_can_be_compared_already() -> None:
+    before = measured(row([1.0]))
+    assert Baseline(before, "b").compare(msgspec.structs.replace(before, rows=[row([])])).samples == []
+
+
+def test_a_baseline_that_measured_nothing_is_refused() -> None:
+    """No sample would be compared, so nothing could ever be worse."""
+    with pytest.raises(UsageError, match="no measured round of onethrone with kill"):
+        Baseline(measured(row([])), "b").compare(measured(row([9e9] * 10)))
+
+
+def test_the_exit_code_follows_from_the_comparison() -> None:
+    def valid(after: list[float], before: list[float]) -> object:
+        now = measured(row(after))
+        compared = Baseline(measured(row(before)), "b").compare(now)
+        return msgspec.structs.replace(now, compared=compared).valid
+
+    assert valid([9.0] * 10, [1.0] * 10) is True
+    assert valid([999.0] * 10, [1.0] * 10) is False
+    assert valid([9.0] * 3, [1.0] * 3) == "unknown"
+
+
+def simulated(seed: int, tick_ms: int) -> list[Round]:
+    """The leader of our own server is paused 20 times, in the simulator."""
+    _, schedule = run_of(Plan(hosts=HostsPlan(make="lab:3")), {"pause": 20}, seed)
+    run = simulate(seed, schedule=schedule, settings=SimulatorSettings(tick_ms=tick_ms, swarm=False), knobs=Knobs())
+    return rounds_of(run.ops).by_fault["pause"]
+
+
+def test_our_server_with_ticks_longer_by_half_is_worse_and_the_same_server_is_not() -> None:
+    def row_of(seed: int, tick_ms: int) -> FailoverRow:
+        return figures.row_of(
+            simulated(seed, tick_ms), system="onethrone", title="", settings={}, servers=3, fault="pause"
+        )
+
+    baseline = Baseline(measured(row_of(1, 500)), "b")
+    again, slower = (baseline.compare(measured(row_of(2, tick_ms))) for tick_ms in (500, 750))
+    assert [sample.result for sample in again.samples] == ["not worse"] * 2
+    assert slower.samples[0].result == "worse"
+
+
+# ---- what people see -------------------------------------------------------------------------------------------------
+
+
+def test_the_99th_percentile_is_shown_from_200_rounds_on() -> None:
+    spreads = [row([float(n) for n in range(1, count + 1)]).without_leader for count in (199, 200)]
+    assert [spread and spread.p99_ms for spread in spreads] == [None, 198]
+
+
+def test_table_and_page_say_what_failed() -> None:
+    found = measured(row([1200.0, 1300.0, math.inf]), row([0.0] * 3, "etcd", "one-way"))
+    for text in (words.table(found), re.sub(r"<[^>]+>", " ", page.render(found))):
+        assert "The longest median time without a leader is 1.25 s: onethrone, kill" in text
+        assert "1 round without a leader in time" in text
+        assert "leader kept in 3 rounds" in text
+        assert "tick_ms 500" in text
+
+
+# ---- what is refused -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("given", "says"),
+    [
+        ("--faults kil", "--faults: there is no 'kil' (did you mean kill?)"),
+        ("--system zookeper", "--system: there is no 'zookeper'"),
+        ("--system etcd/election=5", "--system election: there is no such key"),
+        ("--system kill/", "--system: there is no 'kill'"),
+        ("--system tick_ms=5", "as in etcd/election_ms=500"),
+        ("--system onethrone@1", "onethrone has no releases to choose from"),
+        ("--hosts lab:2", "at least 3"),
+        ("--rounds 0", "--rounds"),
+        ("--baseline {tmp}/garbage", "garbage: this is not a failover.json"),
+        ("--baseline {tmp}/nowhere", "nowhere: No such file"),
+        ("--baseline {tmp} --system etcd", "--baseline: it has no etcd; it has: onethrone"),
+        ("--baseline {tmp} --faults pause", "--baseline: it has no pause"),
+        ("--baseline {tmp} --hosts lab:5", "--baseline: its onethrone has 3 servers, not 5"),
+        ("--resume", "there is no measurement to go on with"),
+        ("--resume --system etcd", "--resume goes on with the same system: leave it out"),
+        ("{tmp}", "a folder is given without --resume"),
+    ],
+)
+def test_wrong_input_is_refused_before_anything_is_made(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], given: str, says: str
+) -> None:
+    (tmp_path / "garbage").write_bytes(b"\x00{[")
+    (tmp_path / FILE).write_bytes(msgspec.json.encode(measured(row([1.0]))))
+    results = tmp_path / "results"
+    faults = [] if "--faults" in given or "--resume" in given else ["--faults", "kill"]
+    with pytest.raises(SystemExit) as ended:
+        main(["failover", *faults, "--results", str(results), *given.format(tmp=tmp_path).split()])
+    assert says in capsys.readouterr().err
+    assert ended.value.code == 254
+    assert not results.exists()
+
+
+@pytest.mark.parametrize(("history", "broken"), [("bad-two-leaders-in-one-epoch", True), ("good-run", False)])
+def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement_invalid(
+    tmp_path: Path, history: str, broken: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = tmp_path / "runs" / "1-onethrone" / "20261201T210000Z"
+    run.mkdir(parents=True)
+    shutil.copy(HISTORIES / f"{history}.jsonl", run / "history.jsonl")
+    plan = _asked("onethrone", ["pause"], 1, Plan(hosts=HostsPlan(make="lab:3")))
+    found = Measurement(tmp_path, plan, Progress(quiet=True)).found()
+    assert (found.valid is False, len(found.broken)) == (broken, int(broken))
+    assert words.table(found).startswith("Invalid: 1 run broke a promise.") == broken
+    assert (run / "report.html").is_file()
+
+    monkeypatch.setattr(Measurement, "_run", lambda *_: None)  # no run adds a round
+    with nullcontext() if broken else pytest.raises(HarnessError, match="added no round"):
+        assert Measurement(tmp_path, plan, Progress(quiet=True)).carry_out().valid is False
+
+
+def test_a_system_with_many_groups_is_measured_with_one_unless_the_command_line_says_otherwise() -> None:
+    plan = Plan(hosts=HostsPlan(make="lab:3"))
+    [one, two] = _asked("nats,nats/streams=2", ["kill"], 1, plan).targets
+    assert [system_of(target.plan).profile().settings["streams"] for target in (one, two)] == [1, 2]
+
+
+def test_a_schedule_holds_as_many_rounds_as_are_missing() -> None:
+    plan = Plan(hosts=HostsPlan(make="lab:3"))
+    _, schedule = run_of(plan, {"kill": 1, "isolate": 3}, 1)
+    assert sorted(fault.shape or fault.kind for fault in schedule.faults) == ["isolate"] * 3 + ["kill"]
+    assert len(run_of(plan, {"kill": 90, "isolate": 90}, 1)[1].faults) == 20
+
+
+def test_ops_of_a_history_are_read_in_the_order_in_which_things_happened() -> None:
+    """The controller may hear of the new leader before it hears that the fault is in place."""
+    story = killed()
+    story.elect("n2", epoch=2, at=3.0, voters="n1 n2")
+    story.phase("majority", at=9.0)
+    story.end(at=10.0)
+    ops: list[Op] = sorted(story.ops, key=lambda op: op.process == "nemesis")
+    ops.sort(key=lambda op: op.f in ("end", "phase"))
+    assert rounds_of(ops).by_fault["kill"][0].without_leader_ms == pytest.approx(1045)

@@ -1,0 +1,160 @@
+"""A run of a system that the simulator does not have is shrunk by runs on hosts, which do not fail each time.
+
+The hosts' part is played by a function here: which faults break the promise, and in which of its runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.experiments import shrink as on_hosts
+from onethrone.harness.experiments.shrink import ShrunkOnHosts, shrink_on_hosts
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results import folder as folders
+from onethrone.harness.shrink import NotReproduced
+from onethrone.nemesis import schedule as schedules
+from onethrone.nemesis.schedule import Schedule
+from tests.support.paths import HISTORIES, TESTS
+
+BROKEN, HELD = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", HISTORIES / "good-bounds-set-by-the-run.jsonl"
+
+
+@pytest.fixture
+def schedule() -> Schedule:
+    return schedules.load(TESTS / "compat" / "v0_1" / "schedule.json")
+
+
+class Hosts:
+    """Runs fail if the schedule has these faults, and it is the turn for it."""
+
+    def __init__(self, guilty: set[str], turns: Callable[[int], bool] = lambda run: True) -> None:
+        self.guilty, self.turns, self.runs = guilty, turns, 0
+
+    def carry_out(self, plan: Plan, results: Path, _: Any) -> Any:
+        self.runs += 1
+        there = {fault.id for fault in schedules.load(Path(plan.nemesis.schedule)).faults}
+        breaks = self.guilty <= there and self.turns(self.runs)
+        verdict = check(BROKEN if breaks else HELD)
+        return SimpleNamespace(repair="", interrupted=False, verdict=verdict, folder=folders.create(results, "shrunk"))
+
+
+@pytest.fixture
+def shrink(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, schedule: Schedule) -> Callable[..., ShrunkOnHosts]:
+    def shrunk(
+        hosts: Hosts,
+        *,
+        tries: int = 2,
+        failures: int = 1,
+        budget_s: float = 1000,
+        runs_max: int = 1000,
+        system: str = "etcd",
+    ) -> ShrunkOnHosts:
+        """Each run takes a second."""
+        monkeypatch.setattr(on_hosts, "carry_out", hosts.carry_out)
+        monkeypatch.setattr(on_hosts, "time", SimpleNamespace(monotonic=lambda: float(hosts.runs)))
+        out = tmp_path / "small"
+        return shrink_on_hosts(
+            Plan(system=system),
+            schedule,
+            "unique-leader",
+            out,
+            tries=tries,
+            failures=failures,
+            budget_s=budget_s,
+            runs_max=runs_max,
+            say=lambda text: None,
+        )
+
+    return shrunk
+
+
+def test_a_schedule_is_shrunk_to_the_fault_that_breaks_the_promise(
+    shrink: Callable[..., ShrunkOnHosts], tmp_path: Path, schedule: Schedule
+) -> None:
+    assert len(schedule.faults) == 4
+    found = shrink(Hosts({"f2"}))
+    assert (found.faults_before, found.faults, found.whole) == (4, 1, True)
+    (left,) = schedules.load(tmp_path / "small" / "schedule.json").faults
+    assert left.id == "f2"
+    assert load(tmp_path / "small" / "plan.toml").nemesis.schedule == str(tmp_path / "small" / "schedule.json")
+    assert (tmp_path / "small" / "failing").resolve().is_dir()
+
+
+def test_a_failure_that_comes_every_second_time_needs_two_tries(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    hosts = Hosts({"f3"}, lambda run: run % 2 == 0)
+    with pytest.raises(NotReproduced):
+        shrink(hosts, tries=1)
+    assert shrink(hosts).faults == 1
+
+
+def test_a_failure_that_does_not_come_again_is_no_beginning(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    with pytest.raises(NotReproduced, match="did not break unique-leader again in 2 runs"):
+        shrink(Hosts({"none of them"}))
+
+
+def test_a_search_that_goes_on_in_its_folder_makes_no_run_twice(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    first = Hosts({"f2"})
+    shrink(first)
+    again = Hosts({"f2"})
+    assert shrink(again).faults == 1
+    assert again.runs == 0
+    assert first.runs > 4
+
+
+@pytest.mark.parametrize("budget", [{"budget_s": 3.5}, {"runs_max": 4}])
+def test_a_spent_budget_keeps_the_best_so_far(shrink: Callable[..., ShrunkOnHosts], budget: dict[str, Any]) -> None:
+    found = shrink(Hosts({"f1"}), **budget)
+    assert (found.whole, found.runs) == (False, 4)
+    assert 1 <= found.faults < 4
+
+
+def test_a_search_that_was_interrupted_in_its_first_run_goes_on(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    class Interrupted(Hosts):
+        def carry_out(self, plan: Plan, results: Path, _: Any) -> Any:
+            return SimpleNamespace(
+                repair="", interrupted=True, failure="interrupted", folder=folders.create(results, "shrunk")
+            )
+
+    with pytest.raises(KeyboardInterrupt):
+        shrink(Interrupted({"f2"}))
+    assert shrink(Hosts({"f2"})).faults == 1
+
+
+def test_the_runs_of_one_system_do_not_answer_for_another(shrink: Callable[..., ShrunkOnHosts]) -> None:
+    shrink(Hosts({"f2"}), runs_max=1)
+    with pytest.raises(UsageError, match="its runs tested another system"):
+        shrink(Hosts({"f2"}), system="nats")
+
+
+def test_a_folder_of_something_else_is_refused(shrink: Callable[..., ShrunkOnHosts], tmp_path: Path) -> None:
+    (tmp_path / "small").mkdir()
+    (tmp_path / "small" / "mine").touch()
+    with pytest.raises(UsageError, match="there is something in it already"):
+        shrink(Hosts({"f2"}))
+    (tmp_path / "small" / "tried.jsonl").write_text("{no JSON\n")
+    with pytest.raises(UsageError, match="it is damaged"):
+        shrink(Hosts({"f2"}))
+
+
+def test_a_schedule_must_fail_k_of_n_runs_and_gets_none_once_that_is_decided(
+    shrink: Callable[..., ShrunkOnHosts],
+) -> None:
+    hosts = Hosts({"f3"}, lambda run: run % 2 == 1)
+    with pytest.raises(NotReproduced, match="did not break unique-leader 4 times in 2 runs"):
+        shrink(hosts, tries=4, failures=4)
+    assert shrink(hosts, tries=4, failures=2).faults == 1
+
+
+def test_more_failures_than_tries_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="254"):
+        main(["shrink", str(tmp_path), "--failures", "3"])
+    assert "--failures 3 needs --tries 3 or more" in capsys.readouterr().err

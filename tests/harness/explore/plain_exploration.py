@@ -1,0 +1,147 @@
+"""An exploration without shards, queues, sleep sets or pointer jumping, to compare the real one with.
+
+`python -m tests.harness.explore.plain_exploration` compares them
+for the correct server and for every planted bug within reach
+(docs/search.md).  That takes a few minutes; CI compares a few.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from typing import NamedTuple
+
+from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds, State, Way
+from onethrone.harness.explore.search import Exploration
+from onethrone.harness.explore.waiting import NEVER_MS, passed_ms
+from onethrone.node import bugs
+from onethrone.node.protocol.server import Server
+
+
+class Reached(NamedTuple):
+    """`wrong` has every suspicion, in words; `settled` counts the terminal states."""
+
+    states: set[State]
+    wrong: set[str]
+    settled: int
+    longest_ms: int
+
+
+def of(bounds: ExplorationBounds, bug: str = "") -> Ensembles:
+    return Ensembles(bounds, bugs.load(bug) if bug else Server, bug)
+
+
+def plainly(ensembles: Ensembles, reorderings: int) -> tuple[Reached, int]:
+    """What every way with up to so many reorderings reaches, and the number of transitions."""
+    states: set[State] = set()
+    usual: dict[State, Way] = {}
+    taken, ways, wrong = 0, [ensembles.first()], set()
+    for left in range(reorderings, -1, -1):
+        reordered: list[Way] = []
+        while ways:
+            way = ways.pop()
+            taken += 1
+            wrong.add(way.wrong)
+            is_new = way.state not in states
+            states.add(way.state)
+            if is_new and not ensembles.settled(way.state):
+                in_order, _ = ensembles.in_order(way.state)
+                if in_order and in_order[0].usual and ensembles.lacks_leader(way.state):
+                    usual[way.state] = in_order[0]
+                ways += in_order
+                reordered += ensembles.reordered(way.state, 0) if left else []
+        ways = reordered
+    longest_ms = max(_wait_ms(state, usual) for state in states)
+    return Reached(states, wrong - {""}, sum(map(ensembles.settled, states)), longest_ms), taken - 1
+
+
+def _wait_ms(state: State, usual: dict[State, Way]) -> int:
+    wait_ms, passed = 0, set()
+    while (way := usual.get(state)) is not None:
+        if id(way) in passed:
+            return NEVER_MS
+        passed.add(id(way))
+        wait_ms, state = wait_ms + passed_ms(way), way.state
+    return wait_ms
+
+
+def really(ensembles: Ensembles, reorderings: int) -> tuple[Reached, int]:
+    """The same by the real exploration.  It goes on after a suspicion, as if no promise were ever broken."""
+    states, wrong = {ensembles.first().state}, set[str]()
+    within = ensembles._within
+
+    def watched(ways: list[Way]) -> list[Way]:
+        ways = within(ways)
+        states.update(way.state for way in ways)
+        wrong.update(way.wrong for way in ways)
+        return ways
+
+    ensembles._within = watched  # type: ignore[method-assign]
+    with contextlib.closing(Exploration(ensembles)) as exploration:
+        exploration._way_to = lambda suspicion: ([], ensembles.first().state)  # type: ignore[method-assign]
+        exploration.ensembles = ensembles.anew()  # what the search itself looks at is not watched
+        exploration.run(lambda choices: False, lambda: True, reorderings)
+    assert len(states) == exploration.states
+    return Reached(states, wrong - {""}, exploration.settled, exploration.longest_ms), exploration.transitions
+
+
+def left_out_on_random_ways(bug: str, ways: int) -> int:
+    """Checks that two other steps reach each state that a sleep set leaves out, far beyond what can be explored.
+
+    Returns the number of such states.
+    """
+    rng, left_out = random.Random(bug), 0
+    ensembles = of(ExplorationBounds(3, crashes=2, partitions=1, epochs=9, writes=2), bug)
+    for _ in range(ways):
+        state = ensembles.first().state
+        for _ in range(300):
+            onward = ensembles.ways(state)
+            reordered = ensembles.reordered(state, 0)
+            for late in [way for way in reordered if way.asleep]:
+                tried = {way.state for way in ensembles.reordered(late.state, late.asleep)}
+                lost = {way.state for way in ensembles.reordered(late.state, 0)} - tried
+                left_out += len(lost)
+                for other in onward:
+                    if lost and other.acts != late.acts:
+                        lost -= {way.state for way in ensembles.ways(other.state)}
+                assert not lost, late.acts
+            if not onward:
+                break
+            state = rng.choice(onward if rng.random() < 0.03 else [*onward[:1], *_whole(reordered)]).state
+    return left_out
+
+
+def _whole(ways: list[Way]) -> list[Way]:
+    """Those on which no server dies."""
+    return [way for way in ways if all(performed < 0 for _, _, performed in way.acts)]
+
+
+NO_FAULT = ExplorationBounds(epochs=2)
+WITHIN_REACH = (
+    *("half-quorum", "promises-not-awaited", "sync-commits-lost", "proposed-before-stored", "forgets-epoch"),
+    *("accepted-epoch-in-memory", "promise-given-up", "promise-after-answer", "current-epoch-in-memory"),
+    *("epoch-from-own-log", "epoch-granted-again", "own-vote-not-counted", "votes-for-the-dead"),
+    *("connects-for-ever", "election-vote-not-updated", "leader-silence-ignored", "outstanding-not-forwarded"),
+    *("proposals-lost-in-sync", "last-message-not-resent", "epoch-not-above-own"),
+)
+COMPARED = [
+    ("", NO_FAULT, 5),
+    ("", ExplorationBounds(writes=1), 2),
+    ("", ExplorationBounds(2, crashes=1, epochs=2), 9),
+    ("", ExplorationBounds(2, partitions=1, epochs=2), 3),
+    *((bug, NO_FAULT, 2) for bug in WITHIN_REACH),
+]
+"""Planted bug, bounds and reorderings.  Nothing is asleep before the second reordering."""
+
+if __name__ == "__main__":
+    for name, within, late in COMPARED:
+        (plain, all_), (real, fewer) = (explore(of(within, name), late) for explore in (plainly, really))
+        assert real == plain, (name, within)
+        print(
+            f"{name or 'the correct server'}, {within}, reorderings={late}: the same {len(real.states):,} states, "
+            f"by {fewer:,} of {all_:,} transitions",
+            flush=True,
+        )
+    for name in ("", *WITHIN_REACH):
+        count = left_out_on_random_ways(name, ways=10)
+        print(f"{name or 'the correct server'}, with faults: {count:,} states left out, all reached in another order")

@@ -1,0 +1,266 @@
+"""What holds on every kind of host: deploying, faults, cut SSH, collecting, leases, killed controllers, cleaning.
+
+Each kind lives in a sandbox, and is used through the command line alone.  `-rP` shows the times that were measured.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from onethrone.harness.hosts.provision import container_host
+from onethrone.harness.hosts.provision.images import Recipe
+from tests.harness.hosts.provision.images import image_of
+from tests.support.ending import until_it_ends
+from tests.support.lab_runs import faults, run_of, until
+from tests.support.sandbox import DEADLINE_S, NEEDS_ROOT, Sandbox, output_of, sandbox
+from tests.support.sudoers import NOISY, RULE, USER
+
+pytestmark = [pytest.mark.lab, NEEDS_ROOT]
+
+HOSTS = ("n1", "n2", "n3")
+GRACE_S = 10
+"""Maximum seconds that anything may outlast its lease."""
+
+
+@dataclass(frozen=True)
+class HostKind:
+    hosts: str
+    recipe: Recipe | None = None
+    ordinary: bool = False
+    """Whether an ordinary user makes the hosts."""
+    sudo: bool = False
+    """Whether runs know them by a plain ssh_config alone, and log in as a user with sudo."""
+    pace: int = 1
+    """How many times longer everything takes."""
+
+    @property
+    def lease_s(self) -> int:
+        return 5 * self.pace
+
+
+SLOW = [pytest.mark.vms, pytest.mark.timeout(1800)]
+MADE = [
+    pytest.param(HostKind("lab:3"), id="lab"),
+    pytest.param(HostKind("lab:3", ordinary=True), id="lab-without-root"),
+    pytest.param(HostKind("containers:3", Recipe()), id="containers"),
+    pytest.param(
+        HostKind("containers:3@trixie", Recipe("trixie"), ordinary=True), id="trixie-without-root", marks=SLOW
+    ),
+    pytest.param(HostKind("vms:3", Recipe(boots=True), pace=8), id="machines", marks=SLOW),
+]
+GIVEN = pytest.param(HostKind("containers:3", Recipe(), sudo=True), id="sudo")
+
+LOGINS = {
+    "n1": ("", ""),
+    "n2": ("Defaults use_pty", NOISY),
+    "n3": ("Defaults secure_path=/usr/sbin:/usr/bin:/sbin:/bin", "umask 077"),
+}
+"""Of the user with sudo, by host: a line of sudoers, and the .bashrc."""
+
+FAULTS: list[dict[str, Any]] = [
+    {"kind": "clock", "params": {"change": "jump", "offset_ms": 100}},
+    {"kind": "slow", "shape": "isolate", "params": {"bytes_per_s": 20_000}},
+    {"kind": "partition", "shape": "isolate"},
+    {"kind": "pause"},
+]
+KILL = {"kind": "kill"}
+FULL = {"kind": "disk-full"}
+SEED = 37
+"""With it, `clock`, `pause` and the last fault hit three different servers."""
+
+IN_FORCE = "nft list tables; tc qdisc show | grep htb; ps -eo stat=,args= | grep ^T"
+RUNNING = "ps -eo args= | grep -E '[.]pyz|[n]ft -i'; grep ^onethrone /proc/mounts; ls /dev/shm"
+FILES = "find /var/lib/onethrone /tmp /var/tmp /home -mindepth 1 -newer /root/ready"
+"""These print what a run has on a host."""
+
+
+class Site:
+    """Hosts of one kind, in a sandbox."""
+
+    def __init__(self, kind: HostKind, box: Sandbox) -> None:
+        self.kind, self.box = kind, box
+        self.folder = box.home / "hosts"
+        self.config = self.folder / "ssh_config"
+        self.image = image_of(kind.recipe) if kind.recipe else None
+        if self.image and kind.ordinary:  # a copy is faster than the user's own build
+            box.as_root(f"tar -C {self.image} -cf {box.home}/image.tar .")
+            self.image = box.home / ".cache/onethrone/images" / self.image.name
+            unpack = f"mkdir -p {self.image} && unshare -r --map-auto tar -C {self.image} -xf image.tar"
+            output_of(box.start("sh", "-c", unpack))
+
+    @property
+    def given(self) -> tuple[str, ...]:
+        return ("-F", str(self.config), "--hosts", ",".join(HOSTS))
+
+    def login(self, host: str, script: str) -> subprocess.Popen[str]:
+        cheap = "-oKexAlgorithms=curve25519-sha256"
+        alive = ("-oServerAliveInterval=1", "-oServerAliveCountMax=300")  # nc notices a cut only when it writes
+        return self.box.start("ssh", cheap, *alive, "-F", self.folder / "ssh_config", host, script)
+
+    def seen(self, *scripts: str) -> str:
+        """What the scripts print on all hosts, as root."""
+        return "".join(map(output_of, [self.login(host, "; ".join([*scripts, "true"])) for host in HOSTS]))
+
+    def give_user(self) -> None:
+        for host, (rule, bashrc) in LOGINS.items():
+            script = (
+                f"set -e; useradd --password '*' --create-home --shell /bin/bash {USER}\n"
+                f"printf '%s\\n' '{rule}' '{RULE}' > /etc/sudoers.d/{USER}\n"
+                f"echo {shlex.quote(bashrc)} > /home/{USER}/.bashrc"
+            )
+            output_of(self.login(host, script))
+        plain = self.config.read_text().replace("User root", f"User {USER}")
+        self.config = self.box.home / "ssh_config"
+        self.config.write_text(plain)
+
+    def in_mid_run(self, name: str, last: dict[str, Any], for_s: int, *words: str) -> subprocess.Popen[str]:
+        """A controller whose faults have all begun.  Its results are in the folder `name`."""
+        pace, home = self.kind.pace, self.box.home
+        planned = [
+            fault
+            | {"id": f"f{number}", "targets": "random", "at_s": (0.6 + 0.4 * number) * pace, "for_s": for_s * pace}
+            for number, fault in enumerate([*FAULTS, last], 1)
+        ]
+        acts = {"majority_at_s": 3, "everyone_at_s": 8, "duration_s": 12}
+        schedule = {"schema": 2, "seed": SEED, "servers": 3, "calm_s": 1, "faults": planned}
+        (home / "schedule.json").write_text(json.dumps(schedule | {act: (for_s + s) * pace for act, s in acts.items()}))
+        (home / "plan.toml").write_text(
+            f"time.start_s = {60 * pace}\nensemble.tick_ms = {500 * pace}\n"
+            f"workload = {{ workers = 1, rate_per_s = {5 / pace} }}\n"
+        )
+        files = ("--plan", "plan.toml", "--schedule", "schedule.json", "--results", name)
+        controller = self.box.start_onethrone("run", *files, *words)
+
+        def begun() -> bool:
+            assert controller.poll() is None, "".join(controller.communicate())
+            history = home / name / "current" / "history.jsonl"
+            assert not (history.exists() and faults(history, "fail") + faults(history, "info"))
+            return history.exists() and len(faults(history, "ok")) == len(planned)
+
+        until(begun, 150 * pace, "every fault has begun", every_s=0.25 * pace)
+        return controller
+
+    def kill(self, controller: subprocess.Popen[str], pattern: str) -> float:
+        """Kill these processes of the sandbox, so that none sees another die; returns when that was."""
+        self.box.as_root(f"all=$(pgrep -f '{pattern}') && kill -STOP $all && {{ kill -KILL $all || true; }}")
+        killed = time.monotonic()
+
+        def reaped() -> bool:
+            controller.send_signal(signal.SIGCONT)  # nsenter stops when its child does
+            return controller.poll() is not None
+
+        until(reaped, 60, "the controller is dead")
+        return killed
+
+
+def goes(what: str, left: Callable[[], object], since: float, lease_s: float = 0) -> None:
+    """Fails if a look that began after the lease and the grace still finds something."""
+    time.sleep(max(0, since + lease_s - time.monotonic()))  # earlier looks would only slow the hosts down
+    within_s = lease_s + GRACE_S
+    while True:
+        late = time.monotonic() - since > within_s
+        if not (found := left()):
+            print(f"{what}: gone after {time.monotonic() - since:.1f} s of {within_s} s")
+            return
+        assert not late, f"{what}: after {within_s} s there is still {found}"
+        time.sleep(0.25)
+
+
+@pytest.mark.parametrize("kind", MADE)
+def test_nothing_but_the_image_is_left_when_controller_warden_and_keeper_are_killed(kind: HostKind) -> None:
+    with sandbox(ordinary=kind.ordinary) as box:
+        site, before = Site(kind, box), box.traces()
+        controller = site.in_mid_run("killed", FULL, 200, "--hosts", kind.hosts, "--lease", str(6 * kind.lease_s))
+        (folder,) = (trace for trace in box.traces() if trace.startswith("/var/tmp/"))
+        killed = site.kill(controller, "harness[.]cli|provision[.]warden")
+        goes("the hosts", lambda: [*box.traces() - before, *container_host.cgroups_of(folder)], killed)
+        until_it_ends(controller, 60)
+        assert site.image is None or any(site.image.iterdir())
+
+
+@pytest.fixture(scope="module", params=[*MADE, GIVEN])
+def site(request: pytest.FixtureRequest) -> Iterator[Site]:
+    """Hosts that outlive their runs, until `hosts down` removes every trace of them."""
+    with sandbox(ordinary=request.param.ordinary) as box:
+        made, before = Site(request.param, box), box.traces()
+        box.onethrone("hosts", "up", "--hosts", made.kind.hosts, "--dir", made.folder)
+        if made.kind.sudo:
+            made.give_user()
+        made.seen("touch /root/ready")
+        yield made
+        box.onethrone("hosts", "down", "--dir", made.folder)
+        assert not made.folder.exists()
+        goes("the hosts", lambda: box.traces() - before, time.monotonic())
+
+
+@pytest.fixture(scope="module")
+def run(site: Site) -> Path:
+    """A run whose SSH connections are all killed, on the hosts' side, after its faults have begun."""
+    controller = site.in_mid_run("whole", KILL, 3, *site.given, "--lease", str(6 * site.kind.lease_s))
+    for cut in [site.login(host, f"pkill -KILL -f '^sshd(-session)?: (root|{USER})'") for host in HOSTS]:
+        until_it_ends(cut, DEADLINE_S)
+    said = "".join(until_it_ends(controller, DEADLINE_S))
+    print(said)
+    assert controller.returncode in (0, 2), said
+    return run_of(site.box.home / "whole")
+
+
+def test_servers_are_deployed_and_keep_their_promises(run: Path) -> None:
+    verdict = check(run)
+    assert not verdict.violations
+    # On a busy machine, acts as short as these may end before the servers converge.
+    assert {result.name for result in verdict.results if result.status in ("unknown", "not judged")} <= {"convergence"}
+
+
+def test_each_fault_has_evidence_and_is_undone(run: Path) -> None:
+    done = [op for op in read(run) if op.process == "nemesis" and op.type == "ok" and op.value["evidence"]]
+    for step in ("start", "stop"):
+        assert {op.f for op in done if op.value["step"] == step} == {fault["kind"] for fault in [*FAULTS, KILL]}
+
+
+def test_cut_connections_lose_no_event(run: Path) -> None:
+    assert "there is a new channel" in (run / "controller.log").read_text()
+    end = list(read(run))[-1].value
+    assert end["complete"], end
+    for host in HOSTS:
+        assert end["streams"][host]["sent"] == end["streams"][host]["received"], host
+
+
+def test_logs_and_journals_are_fetched_and_replay_exactly(site: Site, run: Path) -> None:
+    for host in HOSTS:
+        for name in ("zoo.cfg", "server.log", "events.jsonl", "journal.jsonl"):
+            assert (run / host / name).stat().st_size > 0, f"{host}/{name}"
+    assert "could not be fetched" not in (run / "controller.log").read_text()
+    assert json.loads(site.box.onethrone("replay", run, "--json"))["verdict_same"] is True
+
+
+def test_a_run_leaves_nothing_on_its_hosts(site: Site, run: Path) -> None:
+    assert site.seen(IN_FORCE, RUNNING, FILES) == ""
+
+
+def test_the_lease_undoes_what_a_killed_controller_did_and_clean_removes_its_files(site: Site) -> None:
+    lease_s = site.kind.lease_s
+    controller = site.in_mid_run("killed", FULL, 200, *site.given, "--lease", str(lease_s))
+    during = site.seen(IN_FORCE, RUNNING)
+    killed = site.kill(controller, "harness[.]cli")
+    for trace in ("^table inet onethrone", "^qdisc htb", "^T", "[.]pyz", "^onethrone /", "^faketime_shm"):
+        assert re.search(trace, during, re.M), during
+    goes("the faults", lambda: site.seen(IN_FORCE), killed, lease_s)
+    assert any("cut off" in reason for reason in check(site.box.home / "killed" / "latest").reasons)
+    goes("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * lease_s)
+    until_it_ends(controller, 60)
+    assert site.box.onethrone("hosts", "clean", *site.given).count("is undone and removed") == len(HOSTS)
+    assert site.seen(FILES) == ""

@@ -1,0 +1,32 @@
+"""Five minutes on three virtual machines, as a user starts them.  Not in CI: `make vms`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from tests.support.lab_runs import onethrone, run_of
+from tests.support.paths import SCHEDULES
+
+pytestmark = [pytest.mark.lab, pytest.mark.vms, pytest.mark.timeout(900)]
+
+PLAN = "time.start_s = 300\nnemesis.lease_s = 120\nbounds.convergence_s = 25\n"
+"""For machines without KVM that share a core with others."""
+
+
+def test_a_run_freezes_a_machine_sets_its_clock_delays_its_packets_and_cuts_its_power(tmp_path: Path) -> None:
+    """Nobody is accused, and the machine whose power was cut serves again."""
+    (tmp_path / "plan.toml").write_text(PLAN)
+    given = ("--plan", tmp_path / "plan.toml", "--schedule", SCHEDULES / "whole-hosts.json", "--results", tmp_path)
+    ended = onethrone("run", "--hosts", "vms:3", "--time-limit", "300", "--allow-host-clock", *given, timeout_s=850)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    print(ended.stderr, ended.stdout)
+    ops = list(read(run_of(tmp_path)))
+    over = {op.f: op.value for op in ops if op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop"}
+    assert over.keys() == {"freeze", "host-clock", "delay", "power-cut"}
+    assert next(iter(over["freeze"]["evidence"].values()))["lost_ms"] > 9000
+    (back,) = over["power-cut"]["hosts"]
+    last = [op.value["phase"] for op in ops if op.process == back and op.f == "state"][-1]
+    assert last == "broadcast"

@@ -1,0 +1,235 @@
+"""What the controller makes of an injector's words: answers, streams and events (harness/hosts/injector_client.py)."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness import DeadlinePassed, HostError
+from onethrone.harness.hosts.injector_client import Answer, Injector, Line
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.nemesis.injector.daemon import stamp
+from tests.support.deadlines import returns_within
+
+MS = 1_000_000
+DEADLINE_S = 30.0
+
+
+def injector() -> tuple[Injector, list[Line], list[int]]:
+    """One that never connects, and what it tells of."""
+    lines: list[Line] = []
+    events: list[int] = []
+    made = Injector(
+        Remote("nowhere"),
+        "/run/x",
+        on_lines=lambda host, stream, new: lines.extend(new),
+        on_event=lambda host, event: events.append(event["seq"]),
+    )
+    made._streams["s"] = ("/x", 0)
+    return made, lines, events
+
+
+def hear(made: Injector, **message: Any) -> None:
+    made._hear(json.dumps({**stamp(), **message}).encode())
+
+
+def test_lines_that_come_again_are_not_taken() -> None:
+    made, lines, _ = injector()
+    hear(made, stream="s", offset=0, next=4, lines=["a", "b"])
+    hear(made, stream="s", offset=0, next=4, lines=["a", "b"])
+    hear(made, stream="s", offset=4, next=6, lines=["c"])
+    assert lines == ["a", "b", "c"]
+    assert made.received["s"] == 3
+
+
+def test_where_lines_are_missing_a_new_channel_is_made_and_they_come_again() -> None:
+    made, lines, _ = injector()
+    hear(made, stream="s", offset=0, next=4, lines=["a", "b"])
+    with pytest.raises(HostError, match="s leaps from 4 to 8"):  # which ends the channel, as any error of it
+        hear(made, stream="s", offset=8, next=10, lines=["d"])
+    assert made._streams["s"] == ("/x", 4)
+    assert lines == ["a", "b"]
+
+
+def test_an_event_that_comes_again_is_not_told_again() -> None:
+    made, _, events = injector()
+    for seq in (0, 1, 1, 0, 2):
+        hear(made, event="toggle", seq=seq)
+    assert events == [0, 1, 2]
+
+
+def test_an_event_about_a_stream_is_an_event() -> None:
+    made, lines, events = injector()
+    hear(made, event="tail-failed", seq=0, stream="s", error="Input/output error")
+    hear(made, stream="s", offset=0, next=2, lines=["a"])
+    assert events == [0]
+    assert lines == ["a"]
+
+
+def test_events_that_the_host_no_longer_had_are_told_of() -> None:
+    made, _, _ = injector()
+    told: list[dict[str, Any]] = []
+    made._on_event = lambda host, event: told.append(event)
+    for seq in (0, 5):
+        hear(made, event="toggle", seq=seq)
+    assert [(event["event"], event.get("count")) for event in told] == [
+        ("toggle", None),
+        ("missed", 4),
+        ("toggle", None),
+    ]
+
+
+def test_lines_count_as_received_when_they_were_used_and_not_before() -> None:
+    made, _, _ = injector()
+
+    def use(host: str, stream: str, new: list[Line]) -> None:
+        raise ValueError(new)
+
+    made._on_lines = use
+    with pytest.raises(ValueError, match="a"):
+        hear(made, stream="s", offset=0, next=2, lines=["a"])
+    assert made.received.get("s", 0) == 0
+    assert made._streams["s"] == ("/x", 0)
+
+
+class Channel:
+    """What a resident said, line by line, and then nothing more."""
+
+    stderr = ""
+
+    def __init__(self, *lines: bytes) -> None:
+        self.lines = list(lines)
+
+    def read_line(self, deadline_s: float) -> bytes:
+        if not self.lines:
+            raise DeadlinePassed("nowhere", "no line came")
+        return self.lines.pop(0)
+
+    def close(self) -> None:
+        pass
+
+
+def message(**fields: Any) -> bytes:
+    return json.dumps({**stamp(), **fields}).encode()
+
+
+@pytest.mark.parametrize(
+    ("said", "why"),
+    [
+        (message(stream="s", offset=0, next=2, lines=["bad"]), "ValueError: bad"),
+        (message(event="toggle", seq=0), "KeyError: 'toggle'"),
+        (b'{"stream": "s"}', "KeyError: 'sent'"),
+        (message(stream="s"), "KeyError: 'offset'"),
+    ],
+    ids=["a reader that fails", "an event that lacks a field", "no time", "no offset"],
+)
+def test_a_thread_that_reads_and_fails_makes_the_host_lost_at_once_with_the_reason(said: bytes, why: str) -> None:
+    made, _, _ = injector()
+    told: list[dict[str, Any]] = []
+
+    def use(host: str, stream: str, new: list[Line]) -> None:
+        raise ValueError(new[0])
+
+    def tell(host: str, event: dict[str, Any]) -> None:
+        if event["event"] != "lost":
+            raise KeyError(event["event"])
+        told.append(event)
+
+    made._on_lines, made._on_event = use, tell
+    made._process = Channel(said)  # type: ignore[assignment]
+    waiting = made.prepare({"do": "ping"})
+    made._pending[waiting.number] = waiting
+    thread = threading.Thread(target=made._read)
+    thread.start()
+    thread.join(20)
+    assert not thread.is_alive()
+    assert why in made.lost
+    assert told == [{"event": "lost", "reason": made.lost}]
+    assert waiting.answer is not None
+    assert waiting.answer.unknown
+    assert not made.request("ping").ok
+
+
+def test_a_config_that_vanishes_makes_the_host_lost_when_its_connection_is_needed_anew(tmp_path: Path) -> None:
+    """The connection breaks, and the ssh_config that would make a new one is gone."""
+    told: list[dict[str, Any]] = []
+    made = Injector(
+        Remote("n1", tmp_path / "gone"), "/run/x", lease_s=600, on_event=lambda host, event: told.append(event)
+    )
+    made._read()
+    assert "UsageError" in made.lost
+    assert "gone" in made.lost
+    assert [event["event"] for event in told] == ["lost"]
+
+
+def test_one_host_to_which_no_heartbeat_can_be_sent_is_lost_and_the_others_get_theirs() -> None:
+    hosts = Injectors({name: Remote(name) for name in ("n1", "n2", "n3")}, "/run/x", lease_s=0.3)
+    beats: dict[str, int] = {"n1": 0, "n3": 0}
+
+    def beat(name: str) -> None:
+        beats[name] += 1
+        if min(beats.values()) > 3:
+            hosts._ending.set()
+
+    for name in beats:
+        hosts[name].ping = lambda name=name: beat(name)  # type: ignore[method-assign,misc]
+    hosts["n2"].prepare = lambda *_: 1 / 0  # type: ignore[method-assign,assignment]
+    hosts["n2"]._process = Channel()  # type: ignore[assignment]
+    hosts._heart.start()
+    hosts._heart.join(30)
+    assert min(beats.values()) > 3
+    assert "ZeroDivisionError" in hosts["n2"].lost
+
+
+def test_a_host_that_is_ready_gets_heartbeats_while_another_still_starts() -> None:
+    """It would seem silent otherwise, and lose its connection."""
+    hosts = Injectors({name: Remote(name) for name in ("n1", "n2")}, "/run/x")
+    beat, heard = threading.Event(), []
+    hosts["n1"].ping = beat.set  # type: ignore[method-assign]
+    hosts["n1"].start = lambda *_: None  # type: ignore[method-assign]
+    hosts["n2"].start = lambda *_: heard.append(beat.wait(DEADLINE_S))  # type: ignore[method-assign]
+    hosts.start()
+    hosts._ending.set()
+    hosts._heart.join(DEADLINE_S)
+    assert heard == [True]
+
+
+def test_what_is_not_json_is_survived() -> None:
+    made, lines, _ = injector()
+    for garbage in (b"\xff garbage", b"[" * 100_000, b"7", b'"Welcome to n1"'):
+        made._hear(garbage)
+    hear(made, stream="s", offset=0, next=2, lines=["a"])
+    assert lines == ["a"]
+
+
+def test_nothing_was_done_before_it_was_asked_for_or_after_its_answer_whatever_the_clocks_say() -> None:
+    """All the way of the only good exchange was there: the host seems to be 50 ms ahead, and is not."""
+    made, _, _ = injector()
+    sent = time.monotonic_ns() - 300 * MS
+    made.clock.exchange(sent - 500 * MS, sent - 400 * MS, sent - 400 * MS, sent - 400 * MS)
+    pending = made.prepare({"do": "something"})
+    pending.sendings, pending.sent_ns = 1, sent
+    made._pending[pending.number] = pending
+    hear(made, id=pending.number, ok=True, heard=sent + 5 * MS, sent=sent + 5 * MS)
+    assert pending.answer is not None
+    assert sent <= pending.answer.began_ns <= pending.answer.done_ns <= time.monotonic_ns()
+
+
+def test_a_refusal_is_an_error_with_the_host_and_an_answer_holds_what_was_verified() -> None:
+    with pytest.raises(HostError, match="n1: nft is not installed"):
+        Answer(False, error="nft is not installed", host="n1").expect()
+    assert Answer(True, {"rules": 1}).expect() == {"rules": 1}
+
+
+def test_an_injector_that_never_started_is_not_waited_for_at_the_end() -> None:
+    injectors = Injectors({"nowhere": Remote("nowhere")}, "/run/x")
+    with returns_within(1):
+        (answer,) = injectors.shutdown(deadline_s=600).values()
+    assert not answer.ok
+    assert "did not start" in answer.error

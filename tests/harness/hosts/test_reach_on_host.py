@@ -1,0 +1,109 @@
+"""The program that tries on a host whether others are reached, alone, on the oldest Python that a host may have."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import json
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness.hosts import reachability_on_host
+from tests.support.addresses import network
+
+PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]
+DEADLINE_S = 60
+
+
+class Program:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        self._process = process
+
+    def ask(self, **question: Any) -> dict[str, Any]:
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        self._process.stdin.write(json.dumps(question) + "\n")
+        self._process.stdin.flush()
+        line = self._process.stdout.readline()
+        said: dict[str, Any] = json.loads(line)
+        return said
+
+    def end(self) -> int:
+        assert self._process.stdin is not None
+        self._process.stdin.close()
+        return self._process.wait(DEADLINE_S)
+
+
+@contextlib.contextmanager
+def program(python: str, life_s: int = DEADLINE_S, try_s: float = reachability_on_host.TRY_S) -> Iterator[Program]:
+    source = Path(reachability_on_host.__file__).read_text(encoding="utf-8")
+    source = source.replace("\nif __name__ ==", f"\nTRY_S = {try_s}\nif __name__ ==")
+    command = [python, "-u", "-c", source, str(life_s)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield Program(process)
+        finally:
+            process.kill()
+
+
+@pytest.fixture(params=PYTHONS)
+def python(request: pytest.FixtureRequest) -> str:
+    assert len(PYTHONS) == 2, "install pypy3: hosts have Python 3.9"
+    python: str = request.param
+    return python
+
+
+def test_whoever_connects_learns_who_answered_and_else_why_nobody_did(python: str) -> None:
+    net = network()
+    one, two, nobody = f"{net}.1", f"{net}.2", f"{net}.3"
+    with program(python, try_s=20) as first, program(python, try_s=20) as second:
+        for process, token, address in ((first, "aa", one), (second, "bb", two)):
+            places = [[protocol, address, 3888] for protocol in ("tcp", "udp")]
+            assert process.ask(token=token, listen=places, free=[]) == {"listen": [0, 0], "free": []}
+        wanted = [["tcp", two, 3888, "bb"], ["udp", two, 3888, "bb"], ["tcp", one, 3888, "bb"]]
+        wanted += [["tcp", nobody, 3888, "cc"], ["udp", nobody, 3888, "cc"]]
+        assert first.ask(reach=wanted)["reach"] == [
+            ["bb", ""],
+            ["bb", ""],
+            ["aa", ""],
+            ["", "connection refused"],
+            ["", "connection refused"],
+        ]
+        assert second.ask(reach=[["tcp", one, 3888, "aa"]])["reach"] == [["aa", ""]]
+        assert (first.end(), second.end()) == (0, 0)
+
+
+def test_what_listens_and_says_nothing_is_no_answer(python: str) -> None:
+    address = f"{network()}.1"
+    with program(python) as process, socket.socket() as mute, socket.socket(type=socket.SOCK_DGRAM) as deaf:
+        mute.bind((address, 3888))
+        mute.listen()
+        deaf.bind((address, 3888))
+        wanted = [[protocol, address, 3888, "aa"] for protocol in ("tcp", "udp")]
+        why = [["", "connected, but nothing was sent back"], ["", "timed out"]]
+        assert process.ask(reach=wanted)["reach"] == why
+
+
+def test_a_port_is_free_unless_something_listens_there(python: str) -> None:
+    address = f"{network()}.1"
+    with program(python) as process, socket.socket() as taken:
+        taken.bind((address, 3888))
+        taken.listen()
+        said = process.ask(
+            token="aa",
+            listen=[["tcp", address, 3888], ["udp", address, 3888], ["tcp", "192.0.2.1", 3888]],
+            free=[["tcp", "0.0.0.0", 3888]],
+        )
+        assert said == {"listen": [errno.EADDRINUSE, 0, errno.EADDRNOTAVAIL], "free": [errno.EADDRINUSE]}
+
+
+def test_it_ends_when_its_time_is_over(python: str) -> None:
+    with program(python, life_s=1) as process:
+        assert process._process.wait(DEADLINE_S) != 0

@@ -1,0 +1,440 @@
+"""A run's folder is data (SECURITY.md): a hostile run executes nothing under any command, and your own runs work."""
+
+from __future__ import annotations
+
+import ast
+import hashlib
+import json
+import os
+import pickle
+import secrets
+import shutil
+import subprocess
+import sys
+import zipfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, get_args
+
+import msgspec
+import pytest
+import tomli_w
+
+from onethrone.harness import UsageError
+from onethrone.harness.campaign import journal
+from onethrone.harness.campaign import plan as campaigns
+from onethrone.harness.campaign.tally import add_up
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.common import origin
+from onethrone.harness.experiments.bisect.bisection import Bisection, TriedRelease
+from onethrone.harness.experiments.bisect.installer import Installer
+from onethrone.harness.experiments.failover.figures import Failover
+from onethrone.harness.explore import search
+from onethrone.harness.plan import trust
+from onethrone.harness.plan.file import load, save
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.plan.toml import hints_of
+from onethrone.harness.results import folder as folders
+from onethrone.harness.results import packed
+from onethrone.harness.shrink import emitted
+from onethrone.harness.shrink.case_file import Kept
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.nemesis.faults import Fault, When
+from onethrone.nemesis.schedule import Schedule
+from tests.support.campaign_folders import night
+from tests.support.paths import HISTORIES
+
+HISTORY = HISTORIES / "bad-deaf-leader-stays.jsonl"
+SCHEDULE = Schedule(1, 3, 60.0, 3.0, 30.0, 45.0, (Fault("f1", "kill", 4.0, 1.0, "leader"),))
+NAMES = ("n1", "n2", "n3")
+MINE = "--yes-i-own-these-hosts"
+TOUCH = "touch marker"
+PYTHON = "open('marker', 'w').close()\n"
+PLUG_IN = f"{PYTHON}from onethrone.harness.systems.etcd.system import Etcd as X\n"
+DESCRIBED = f"user = 'root'\nstart = '{TOUCH}'\n[says]\nleads = 'leads (?P<epoch>\\d+)'\n"
+
+Command = Callable[..., tuple[object, str]]
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+
+@pytest.fixture
+def onethrone(capsys: pytest.CaptureFixture[str]) -> Command:
+    def command(*words: str | Path) -> tuple[object, str]:
+        with pytest.raises(SystemExit) as ended:
+            main([str(word) for word in words])
+        return ended.value.code, "".join(capsys.readouterr())
+
+    return command
+
+
+def ran() -> bool:
+    return Path("marker").exists()
+
+
+def run_with(**plan: Any) -> Path:
+    """A failed run with this plan, and with every file that a hostile plan names.  NAME is its folder's name."""
+    folder = Path(f"sent_{secrets.token_hex(4)}")  # modules stay imported
+    folder.mkdir()
+    shutil.copy(HISTORY, folder / "history.jsonl")
+    SCHEDULE.save(folder / "schedule.json")
+    document = {"hosts": {"make": "lab:3"}, "nemesis": {"schedule": "schedule.json"}} | plan
+    (folder / "plan.toml").write_text(tomli_w.dumps(document).replace("NAME", folder.name))
+    (folder / "extra.py").write_text(PLUG_IN)
+    (folder / "thing.toml").write_text(DESCRIBED)
+    (folder / "ssh_config").write_text(f'Match exec "{TOUCH}"\nInclude {folder.resolve()}/more\n')
+    (folder / "more").write_text(f"Host *\n Proxy\"Command\" sh -c '{TOUCH}; false'\n")
+    return folder
+
+
+THEIR_HOSTS = {"names": NAMES, "allowed": NAMES, "ssh_config": "ssh_config"}
+HOSTILE: dict[str, tuple[dict[str, Any], str]] = {
+    "plug-in": ({"system": "NAME.extra:X"}, ".extra:X"),
+    "plug-in as a table": ({"system": {"NAME.extra:X": {}}}, ".extra:X"),
+    "plug-in with a release": ({"system": "NAME.extra:X@1"}, ".extra:X"),
+    "plug-in that ends like a file": ({"system": "NAME.extra:X/a=b/thing.toml"}, ".extra:X"),
+    "plug-in inline for a host": ({"system": "zookeeper,n3=NAME.extra:X"}, ".extra:X"),
+    "plug-in of a host": ({"hosts": {"make": "lab:3", "systems": {"n1": "NAME.extra:X"}}}, ".extra:X"),
+    "described": ({"system": "thing.toml"}, f"user = root\n      start = {TOUCH}"),
+    "jars": ({"system": {"zookeeper": {"jars": "/tmp/lib"}}}, "/tmp/lib"),
+    "jars as in 0.1": ({"system": "zookeeper", "ensemble": {"jars": "/tmp/lib"}}, "/tmp/lib"),
+    "ssh_config": ({"system": "etcd", "hosts": THEIR_HOSTS}, f'Match exec "{TOUCH}"'),
+    "attach": (
+        {"system": "zookeeper", "hosts": THEIR_HOSTS, "attach": {"pid_file": "/p", "log": "/l", "start": "reboot"}},
+        f"sh -c '{TOUCH}; false'",
+    ),
+    "outside": ({"system": "etcd", "hosts": {"names": NAMES, "outside": f"sh -c '{TOUCH}'"}}, TOUCH),
+    "packages": ({"system": "etcd", "hosts": {"make": "containers:3@trixie+miner"}}, "+miner"),
+    "host name": ({"system": "etcd", "hosts": {"names": ["n1", "n2", "`reboot`"]}}, "`reboot`"),
+}
+
+
+@pytest.mark.parametrize("case", HOSTILE)
+def test_what_a_foreign_run_brings_is_listed_and_never_executed(onethrone: Command, case: str) -> None:
+    plan, shown = HOSTILE[case]
+    folder = run_with(**plan)
+    for words in (
+        ["run", "--schedule", folder, MINE],
+        ["run", "--schedule", folder / "schedule.json", MINE],
+        ["run", "--plan", folder / "plan.toml", MINE],
+        ["preflight", "--plan", folder / "plan.toml", MINE],
+        ["hosts", "check", "--plan", folder / "plan.toml"],
+        ["shrink", folder, MINE],
+        ["bisect", folder, "--versions", "1,2", MINE],
+    ):
+        code, output = onethrone(*words)
+        assert (code, shown in output, "add --trust" in output) == (254, True, True), (words, output)
+    for trusted in ([], ["--trust"]):
+        code, output = onethrone("run", "--schedule", folder, "--dry-run", *trusted)
+        assert (code, shown in output, "f1   kill" in output) == (0, True, True), output
+    assert onethrone("simulate", "--schedule", folder)[0] == 254
+    assert not ran()
+    assert not Path("results").exists()
+
+
+def test_a_pack_is_foreign_and_can_be_read_without_trust(onethrone: Command) -> None:
+    folder = run_with(system="NAME.extra:X")
+    pack = packed.pack(folder, Path(f"{folder}.zip"))
+    shutil.rmtree(folder)
+    for words, expected in (
+        (["run", "--schedule", pack], 254),
+        (["run", "--schedule", pack, "--dry-run"], 0),
+        (["simulate", "--schedule", pack], 254),
+        (["shrink", pack], 254),
+        (["replay", pack], 254),
+        (["check", pack], 1),
+        (["export", pack, "--to", "edn"], 0),
+        (["report", pack, "--to", "md"], 0),
+    ):
+        code, output = onethrone(*words)
+        assert code == expected, (words, output)
+    (folder / "n1").mkdir()
+    shutil.copy(folder / "plan.toml", folder / "n1" / "other.toml")
+    assert onethrone("run", "--plan", folder / "n1" / "other.toml")[0] == 254
+    assert not ran()
+
+
+def test_with_trust_the_plug_in_is_imported_but_consent_stays_behind(onethrone: Command) -> None:
+    folder = run_with(system="NAME.extra:X", hosts={"names": NAMES, "allowed": NAMES, "allow_host_clock": True})
+    code, output = onethrone("run", "--schedule", folder, "--trust")
+    assert ran()
+    assert (code, "its consent does not count" in output, MINE in output) == (254, True, True)
+    assert load(folder / "plan.toml", trust.Trust(granted=True)).hosts == HostsPlan(names=NAMES)
+
+
+@pytest.mark.parametrize(
+    "plan",
+    [
+        {},
+        {"system": {"nats": {"version": "2.12.3"}}, "hosts": {"make": "containers:3"}, "time": {"limit_s": "10m"}},
+        {"system": "zookeeper/tick_ms=200,n3=onethrone", "ensemble": {"bug": "half-quorum"}},
+    ],
+)
+def test_a_foreign_run_of_an_installed_system_on_throw_away_hosts_needs_no_trust(plan: dict[str, Any]) -> None:
+    path = run_with(**plan) / "plan.toml"
+    path.write_text(load(path).to_toml())  # with every key, as a run leaves it
+    assert load(path).hosts.make
+
+
+def test_what_an_option_replaces_needs_no_trust(onethrone: Command) -> None:
+    folder = run_with(system="NAME.extra:X", hosts=THEIR_HOSTS | {"outside": TOUCH})
+    code, output = onethrone("run", "--schedule", folder, "--hosts", "lab:3", "--system", "etcd", "--dry-run")
+    assert (code, "--trust" in output, "etcd --name=n1" in output) == (0, False, True), output
+    assert not ran()
+
+
+def test_the_simulator_needs_nothing_of_the_senders_hosts(onethrone: Command) -> None:
+    code, output = onethrone("simulate", "--schedule", run_with(hosts=THEIR_HOSTS), "--seed", "1")
+    assert code in (0, 2), output
+    assert not ran()
+
+
+def test_a_dry_run_of_your_own_plan_shows_its_commands(onethrone: Command) -> None:
+    Path("thing.toml").write_text(DESCRIBED)
+    Path("plan.toml").write_text(tomli_w.dumps({"system": "thing.toml", "hosts": {"names": NAMES, "outside": "cloud"}}))
+    code, output = onethrone("run", "--plan", "plan.toml", "--dry-run")
+    assert (code, f"start = {TOUCH}" in output, "outside = cloud" in output) == (0, True, True), output
+    assert "--trust" not in output
+
+
+# ---- made here -------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def own() -> Path:
+    """The plan of a run that was made here, with commands and consent."""
+    Path("mine.toml").write_text(DESCRIBED)
+    path = run_with() / "plan.toml"
+    hosts = HostsPlan(names=NAMES, allowed=NAMES, allow_host_clock=True, outside="cloud")
+    save(Plan(system=str(Path("mine.toml").resolve()), hosts=hosts), path)
+    return path
+
+
+def edit(path: Path, old: str, new: str) -> Path:
+    assert old in path.read_text()
+    path.write_text(path.read_text().replace(old, new))
+    return path
+
+
+def test_your_own_run_keeps_its_commands_and_consent(own: Path) -> None:
+    Path("latest").symlink_to(own.parent)
+    for path in (own, Path("latest/plan.toml"), edit(own, "seed = 0", "seed = 1")):
+        hosts = load(path).hosts
+        assert (hosts.allowed, hosts.allow_host_clock, hosts.outside) == (NAMES, True, "cloud")
+    assert Path("state/onethrone/key").stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("change", ["copy", "link", "command", "description", "user"])
+def test_the_seal_cannot_be_carried_over(own: Path, change: str) -> None:
+    if change == "copy":
+        own = shutil.copytree(own.parent, Path("copy")) / own.name
+    elif change == "link":
+        link = run_with() / "plan.toml"
+        link.unlink()
+        link.symlink_to(own.resolve())
+        own = link
+    elif change == "command":
+        edit(own, "cloud", "reboot")
+    elif change == "description":
+        edit(own.with_name("mine.toml"), TOUCH, "reboot")
+    else:
+        Path("state/onethrone/key").unlink()
+    with pytest.raises(trust.Untrusted):
+        load(own)
+
+
+def test_without_a_place_for_the_key_a_command_still_trusts_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "environ", {**os.environ, "XDG_STATE_HOME": "/dev/null"})
+    path = run_with() / "plan.toml"
+    save(Plan(hosts=HostsPlan(names=NAMES, allowed=NAMES)), path)
+    assert load(path).hosts.allowed == NAMES
+
+
+def text_keys(table: type, at: str = "") -> Iterator[str]:
+    """The keys of a plan that hold texts."""
+    for name, hint in hints_of(table).items():
+        inner = next((part for part in (hint, *get_args(hint)) if hasattr(part, "__struct_fields__")), None)
+        if name in table.__struct_fields__ and inner is not None:  # type: ignore[attr-defined]
+            yield from text_keys(inner, "" if name == "settings" else f"{at}{name}.")
+        elif name in table.__struct_fields__ and "str" in str(hint) and "Literal" not in str(hint):  # type: ignore[attr-defined]
+            yield at + name + (".x" if str(hint).startswith("dict") else "")
+
+
+def test_every_text_of_a_plan_was_thought_about() -> None:
+    """A new key is distrusted.  If it is plain data, list it in `trust`, or foreign runs that have it need --trust."""
+    keys = {*text_keys(Plan), *text_keys(campaigns.CampaignPlan)} - {"ensemble.weights.x"}
+    assert {key for key in keys if trust.brought_by({key: "a:b; c"})} == {
+        *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
+        *("hosts.ssh_config", "hosts.outside", "hosts.directory"),
+        *("attach.unit", "attach.container", "attach.pid_file", "attach.start", "attach.log"),
+    }
+
+
+# ---- folders that are resumed ----------------------------------------------------------------------------------------
+
+
+def test_a_foreign_campaign_is_compared_and_reported_but_not_resumed(onethrone: Command) -> None:
+    system = f"{run_with()}.extra:X"
+    folder = night(Path("night"), None)
+    plan = {"simulator": {"processes": 0}, "settings": [{"system": system}], "notify": {"url": "http://x/$TOKEN"}}
+    (folder / campaigns.PLAN).write_text(tomli_w.dumps(plan))
+    edit(folder / journal.FILE, '"onethrone"', f'"{system}"')
+    assert onethrone("compare", folder, folder)[0] in (0, 2)
+    assert onethrone("check", folder)[0] in (0, 2)
+    assert onethrone("report", folder)[0] == onethrone("report", folder, "--to", "md")[0] == 0
+    for words in (["--resume", folder], [folder / campaigns.PLAN]):
+        code, output = onethrone("campaign", *words)
+        assert (code, system in output, "$TOKEN" in output) == (254, True, True), output
+    assert not ran()
+
+
+def test_a_foreign_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -> None:
+    folder = night(Path("night"), None)
+    Path("precious").mkdir()
+    (folder / ".report").symlink_to("../precious")
+    onethrone("compare", folder, folder)
+    code, output = onethrone("campaign", "--resume", folder)
+    assert (code, "link = .report -> " in output) == (254, True), output
+    assert not os.listdir("precious")
+    edit(folder / journal.FILE, "h00002", "../../precious")
+    with pytest.raises(UsageError, match=r"campaign\.jsonl:4"):
+        add_up(folder)
+
+
+def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:
+    hosts = campaigns.OnHosts(ensembles=("n1,n2,n3",), allowed=NAMES)
+    folder = night(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
+    code, output = onethrone("campaign", "--resume", folder, "--trust")
+    assert (code, "faults would hit n1, n2 and n3" in output) == (254, True), output
+
+
+def test_a_resumed_copy_makes_no_links_around_itself() -> None:
+    made = folders.create(Path("results"), "night")
+    made.begin()
+    copy = Path(shutil.copytree(made.path, "home/downloads/night"))
+    with folders.resumed(copy).in_progress():
+        assert (os.listdir("home"), os.listdir("home/downloads")) == (["downloads"], ["night"])
+    assert folders.resumed(made.path) == made
+
+
+def test_a_foreign_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:
+    folder = run_with(system="etcd")
+    installer = Installer(f"{TOUCH}; false {{version}}", str(Path.cwd()))
+    releases = [TriedRelease("1"), TriedRelease("2")]
+    found = Bisection(
+        onethrone="0", began="", source="", system="etcd", promise="votes", hosts="lab:3", asked=1, releases=releases,
+        failed="", installer=installer,
+    )  # fmt: skip
+    (folder / "bisect.json").write_bytes(msgspec.json.encode(found.to_dict()))
+    folder = Path(shutil.copytree(folder, "results/bisect/1"))
+    code, output = onethrone("bisect", "--resume", folder)
+    assert (code, TOUCH in output, ran()) == (254, True, False), output
+    onethrone("bisect", "--resume", folder, "--trust")
+    assert ran()
+
+
+def test_a_foreign_measurement_lists_what_all_its_plans_bring(onethrone: Command) -> None:
+    folder = run_with(system="NAME.extra:X")
+    (folder / "plans").mkdir()
+    (folder / "plan.toml").rename(folder / "plans" / "1.toml")
+    (folder / "plans" / "2.toml").write_text(tomli_w.dumps({"hosts": {"names": NAMES, "outside": "reboot"}}))
+    found = Failover(
+        onethrone="0", began="", hosts="lab:3", cores=1, load=0.0, systems=["a", "b"], faults=["kill"], asked=1,
+        rows=[], broken=[],
+    )  # fmt: skip
+    (folder / "failover.json").write_bytes(msgspec.json.encode(found))
+    code, output = onethrone("failover", "--resume", folder)
+    assert (code, ".extra:X" in output, "reboot" in output, ran()) == (254, True, True, False), output
+
+
+def test_a_forged_exploration_is_unpickled_only_with_trust(onethrone: Command) -> None:
+    class Bomb:
+        def __reduce__(self) -> tuple[Any, ...]:
+            return exec, (PYTHON,)
+
+    body = pickle.dumps(Bomb())
+    Path("sent").write_bytes(search._begin() + hashlib.sha256(body).digest() + bytes(origin.SEAL_BYTES) + body)
+    code, output = onethrone("explore", "--resume", "sent", "--jobs", "1")
+    assert (code, "add --trust" in output, ran()) == (254, True, False), output
+    onethrone("explore", "--resume", "sent", "--jobs", "1", "--trust")
+    assert ran()
+
+
+# ---- the working directory -------------------------------------------------------------------------------------------
+
+CHILDREN = """
+import os, sys
+sys.path[:] = filter(None, sys.path)  # as for the installed command; children would inherit a -P
+from pathlib import Path
+from onethrone.harness.campaign.child import Child
+from onethrone.harness.hosts.power_command import guardian
+from onethrone.harness.simulator.worker import make_processes
+from onethrone.harness.systems import pypi, registry
+
+child = Child(["command", "--help"], Path("."), 1.0)
+assert child._process.wait() == 0, Path("log").read_text()
+guard = guardian.start(["true"], 1.0)
+guard.communicate()
+assert guard.returncode == 0
+try:
+    pypi._pip("its version", "--version")
+except Exception as error:
+    assert "No module named pip" in str(error) or "no reason" in str(error), error
+with make_processes(1) as pool:
+    pool.submit(os.getpid).result()
+registry.load("mine:X")
+try:
+    import gssapi_of_a_library
+except ImportError:
+    pass
+"""
+
+
+def test_no_process_of_ours_imports_a_run_from_the_working_directory() -> None:
+    for name in ("harness", "pip", "multiprocessing", "mine", "gssapi_of_a_library"):
+        folder = run_with().rename(name)
+        (folder / "__init__.py").write_text(PYTHON)
+    Path("node.py").write_text(PYTHON)
+    Path("mine.py").write_text("from sibling import X\n")
+    Path("sibling.py").write_text(PLUG_IN.removeprefix(PYTHON))
+    done = subprocess.run([sys.executable, "-c", CHILDREN], capture_output=True, text=True, check=False)
+    assert (done.returncode, ran()) == (0, False), done.stderr
+
+
+@pytest.mark.parametrize("name", ["json", "pytest", ".ssh", "__pycache__"])
+def test_a_pack_is_not_unpacked_where_other_programs_would_pick_it_up(name: str) -> None:
+    assert packed.unpack(packed.pack(run_with(), Path(f"{name}.zip"))) == Path(f"run-{name}")
+
+
+@pytest.mark.parametrize(
+    ("names", "why"),
+    [
+        (["d/" * 1500 + "f"], "is not the name of a file"),
+        ([f"{number}/{'d/' * 14}f" for number in range(150)], "more than 2000 folders"),
+    ],
+)
+def test_folders_count_against_the_limits_of_a_pack(names: list[str], why: str) -> None:
+    with zipfile.ZipFile("sent.zip", "w") as archive:
+        for name in (*names, packed.SUMS):
+            archive.writestr(name, "")
+    with pytest.raises(UsageError, match=why):
+        packed.unpack(Path("sent.zip"))
+    assert os.listdir() == ["sent.zip"]
+
+
+def test_no_text_of_a_case_becomes_code_in_its_test() -> None:
+    def shape(text: str) -> list[type]:
+        fault = msgspec.structs.replace(SCHEDULE.faults[0], when=When(event=text))
+        case = Kept(text, text, 1, 3, SimulatorSettings(), Knobs(), msgspec.structs.replace(SCHEDULE, faults=(fault,)))
+        nodes = list(ast.walk(ast.parse(emitted.text(case, text))))
+        held = next(n.value for n in nodes if isinstance(n, ast.Constant) and '"schedule"' in str(n.value))
+        assert json.loads(str(held))["bug"] == text
+        return [type(node) for node in nodes]
+
+    for quotes in ("'''", '"""', '"', '\\"""', "\0\n"):
+        assert shape(f"{quotes} + __import__('os').getcwd() + {quotes}") == shape("plain")

@@ -1,0 +1,55 @@
+"""Verdicts to open a report with, and what its page shows."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from playwright.sync_api import Page
+
+from tests.support.stories import Story
+
+VALID: dict[str, Any] = {
+    "valid": True,
+    "summary": "Valid: each of 5 epochs had one leader.",
+    "results": {"unique-leader": {"valid": True, "violations": [], "stats": {"epochs": 5}}},
+}
+
+
+def invalid(story: Story, message: str = "epoch 1 has two established leaders, n5 and n4") -> dict[str, Any]:
+    """The verdict that a story with two leaders of epoch 1 deserves."""
+    proofs = [op for op in story.ops if op["f"] == "state" and op["value"]["established"] and op["value"]["epoch"] == 1]
+    by_n5, by_n4 = (next(op for op in proofs if op["process"] == host) for host in ("n5", "n4"))
+    violation = {
+        "promise": "unique-leader",
+        "message": message,
+        "ops": [by_n5["index"], by_n4["index"]],
+        "servers": ["n4", "n5"],
+        "faults": [{"fault": "f1", "f": "partition", "hosts": ["n1"], "surely": True}],
+        "time": by_n4["time"],
+    }
+    return {
+        "valid": False,
+        "summary": "Invalid: epoch 1 had two leaders.",
+        "results": {"unique-leader": {"valid": False, "violations": [violation], "stats": {}}},
+    }
+
+
+def view(page: Page) -> tuple[float, float]:
+    """The window of the timeline, in microseconds of the run, when all that was asked for is drawn."""
+    page.evaluate("() => new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
+    from_, until = page.evaluate(
+        "() => { const d = document.getElementById('lanes').dataset; return [d.from, d.until] }"
+    )
+    return float(from_), float(until)
+
+
+def lane_point(page: Page, host: int, second: float) -> tuple[float, float]:
+    """Where on the screen a host's lane shows that second."""
+    canvas = page.locator("#lanes")
+    canvas.scroll_into_view_if_needed()
+    box = canvas.bounding_box()
+    assert box
+    data = canvas.evaluate("e => ({gutter: +e.dataset.gutter, lanes: e.dataset.lanes.split(' ').map(Number)})")
+    from_, until = view(page)
+    share = (second * 1e6 - from_) / (until - from_)
+    return box["x"] + data["gutter"] + share * (box["width"] - data["gutter"]), box["y"] + data["lanes"][host] + 10

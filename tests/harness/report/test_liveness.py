@@ -1,0 +1,119 @@
+"""The report of a broken promise about liveness, in a real browser: its whole span, wherever the reader comes from."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.checker.story import Story, cut
+from tests.harness.report.pages import lane_point, view
+from tests.support.browser import Open
+from tests.support.group_histories import led, together
+from tests.support.stories import S, a_minute
+
+pytestmark = pytest.mark.browser
+
+
+def without_leader(since: int, until: int) -> dict[str, Any]:
+    """A verdict: a majority had no common leader between these seconds."""
+    violation = {
+        "promise": "convergence",
+        "message": f"n1, n2, n3 had no common leader for {until - since}.0 s",
+        "ops": [1],
+        "servers": ["n1", "n2", "n3"],
+        "faults": [{"fault": "f1", "f": "pause", "hosts": ["n4"], "surely": True}],
+        "time": (since + 9) * S,
+        "since": since * S,
+        "until": until * S,
+    }
+    return {
+        "valid": False,
+        "summary": "Invalid: convergence broken; first at 29 s.",
+        "results": {"convergence": {"valid": False, "violations": [violation], "stats": {}}},
+    }
+
+
+def test_a_violation_of_liveness_is_shown_whole_wherever_it_is_jumped_to(open_report: Open) -> None:
+    page = open_report(a_minute(), without_leader(20, 33))
+    box = page.locator(".violation")
+    for words in ("20.000 s to 33.000 s", "13.00 s, bound 9.00 s", "n1 n2 n3", "the bound of 9 s runs out"):
+        expect(box).to_contain_text(words)
+    jumps: list[Callable[[], None]] = [
+        lambda: page.locator("[data-violation]").click(),
+        lambda: page.keyboard.press("v"),
+        lambda: page.locator("#timeline [data-do=violation]").click(),
+    ]
+    for jump in jumps:
+        page.keyboard.press("0")
+        assert view(page)[1] - view(page)[0] > 50e6
+        jump()
+        from_, until = view(page)
+        assert 10e6 < from_ < 20e6
+        assert 33e6 < until < 43e6
+        expect(page.locator("#pinned")).to_contain_text("20.000 s")
+        expect(page.locator("#pinned")).to_contain_text("33.000 s")
+
+
+def test_hovering_the_bar_of_a_violation_of_liveness_shows_it(open_report: Open) -> None:
+    page = open_report(a_minute(), without_leader(20, 33))
+    x, _ = lane_point(page, 0, 25)
+    box = page.locator("#lanes").bounding_box()
+    assert box
+    page.mouse.move(x, box["y"] + 24 + 20 + 8)  # below the axis and the phases
+    expect(page.locator("#tip")).to_contain_text("Violation 1: convergence")
+    x, _ = lane_point(page, 0, 45)
+    page.mouse.move(x, box["y"] + 24 + 20 + 8)
+    expect(page.locator("#tip")).to_be_hidden()
+
+
+RECORD_LABELS = """
+window.labels = [];
+const fillText = CanvasRenderingContext2D.prototype.fillText;
+CanvasRenderingContext2D.prototype.fillText = function (words, ...place) {
+  window.labels.push(words);
+  fillText.call(this, words, ...place);
+};
+"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "effects", "until_s", "why"),
+    [
+        ("pause", [{"paused": ["n3"]}], 4, "outside the majority, paused"),
+        ("partition", cut("n3", "n1 n2"), 3.6, "outside the majority"),
+        ("partition", cut("n3", "n1", "n2"), 7, "without a quorum"),
+        ("pause", [{"paused": ["n1"]}], 4, ""),
+    ],
+)
+def test_a_leader_that_cannot_lead_is_drawn_as_such(
+    open_report: Open, tmp_path: Path, kind: str, effects: object, until_s: float, why: str
+) -> None:
+    story = Story(3)
+    story.elect("n3", epoch=1, at=0.5)
+    story.fault("f1", kind, effects, begin=2, end=until_s)
+    story.end(at=until_s + 1)
+    page = open_report(tmp_path, story.check(tmp_path).to_dict())
+    page.add_init_script(RECORD_LABELS)
+    page.reload()
+    page.wait_for_function("() => window.labels.includes('epoch 1 · n3')")
+    labels = {label for label in page.evaluate("() => window.labels") if label.startswith("epoch 1 · n3, ")}
+    assert labels == ({f"epoch 1 · n3, {why}"} if why else set())
+
+
+def test_each_group_has_a_row_with_its_elections_and_many_rows_are_folded(open_report: Open, tmp_path: Path) -> None:
+    hostile = "</noscript><img src=x>"
+    stories = {f"s{number}": led(("n1", 1, 1.0)) for number in range(10)}
+    story = together(**stories, **{hostile: led(("n2", 7, 2.0))}, late=led(("n3", 1, 6.0)))
+    page = open_report(tmp_path, story.check(tmp_path).to_dict())
+    expect(page.locator("#timeline-h")).to_have_text("Timeline of group late")
+    rows = page.locator("#groups .group:visible")
+    expect(rows).to_have_count(10)
+    expect(rows.first.locator(".flag")).to_have_count(1)
+    page.get_by_text("2 more groups").click()
+    expect(rows).to_have_count(12)
+    rows.get_by_text(hostile).click()
+    expect(rows.last.locator("td:visible")).to_contain_text(["7", "n2", "2.00 s", "2.000 s", "the end"])

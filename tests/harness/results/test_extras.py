@@ -1,0 +1,100 @@
+"""An explanation, a story or a report that fails never costs the verdict."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.common.progress import Progress
+from onethrone.harness.results.folder import RunFolder
+from onethrone.harness.runs.run import judge
+from tests.support.paths import HISTORIES
+from tests.support.simulations import RECIPE
+
+BROKEN = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
+REPORT, EXPLANATION = "onethrone.harness.report.page.build", "onethrone.harness.simulator.explain.explain"
+ONE = "simulate --schedule RUN"
+
+
+def fail(monkeypatch: pytest.MonkeyPatch, target: str, error: BaseException) -> None:
+    def failing(*_: object) -> None:
+        raise error
+
+    monkeypatch.setattr(target, failing)
+
+
+@pytest.fixture(scope="module")
+def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("run")
+    RECIPE.run(keep=folder)
+    return folder
+
+
+@pytest.mark.parametrize(
+    ("command", "target", "error", "code", "warning"),
+    [
+        (ONE, EXPLANATION, StopIteration(), 1, "the failure cannot be explained: StopIteration"),
+        (ONE, EXPLANATION, OSError(28, "No space left"), 1, "the failure cannot be explained: No space left"),
+        (ONE, EXPLANATION, KeyboardInterrupt(), 1, "the explanation was interrupted"),
+        (f"{ONE} --no-explain", REPORT, KeyError("x"), 1, "the report cannot be written: KeyError"),
+        (f"{ONE} --seeds 3:4 --jobs 1", EXPLANATION, KeyError("x"), 1, "the failure cannot be explained"),
+        ("shrink RUN --runs 3 --jobs 1", EXPLANATION, KeyError("x"), 0, "the failure cannot be explained"),
+        ("shrink RUN --runs 3 --jobs 1 --no-explain", REPORT, KeyError("x"), 0, "the report cannot be written"),
+        (
+            "shrink RUN --runs 3 --jobs 1 --no-explain",
+            "onethrone.harness.shrink.run.story",
+            KeyError("x"),
+            0,
+            "the story",
+        ),
+        ("explore --bug half-quorum", REPORT, KeyError("x"), 1, "the report cannot be written"),
+    ],
+)
+def test_a_command_keeps_its_verdict_and_warns(
+    command: str,
+    target: str,
+    error: BaseException,
+    code: int,
+    warning: str,
+    run: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    fail(monkeypatch, target, error)
+    with pytest.raises(SystemExit) as ended:
+        main([*command.replace("RUN", str(run)).split(), "--results", str(tmp_path)])
+    out, err = capsys.readouterr()
+    assert ended.value.code == code, err
+    assert "broken" in out or "Invalid" in out
+    assert any(line.startswith("onethrone: warning: ") and warning in line for line in err.splitlines()), err
+    assert json.loads(next(tmp_path.glob("*/2*/results.json")).read_text())["valid"] is False
+    assert target != REPORT or "report.html" not in out
+
+
+def test_a_run_on_hosts_keeps_its_verdict_without_a_report(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    folder = RunFolder(tmp_path, tmp_path.parent)
+    shutil.copy(BROKEN, folder.history)
+    fail(monkeypatch, REPORT, KeyError("x"))
+    outcome = judge(folder, Progress(quiet=True))
+    assert (outcome.exit_code, outcome.to_json()["report"]) == (1, None)
+    assert outcome.summary.splitlines()[-1] == str(tmp_path)
+    assert json.loads(folder.verdict.read_text())["valid"] is False
+    assert "the report cannot be written" in capsys.readouterr().err
+
+
+def test_check_prints_the_verdict_without_its_details(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    fail(monkeypatch, "onethrone.harness.cli.check.render", KeyError("x"))
+    with pytest.raises(SystemExit, match=r"^1$"):
+        main(["check", str(BROKEN)])
+    out, err = capsys.readouterr()
+    assert out.startswith("Invalid: ")
+    assert "details cannot be shown" in err

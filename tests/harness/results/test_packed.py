@@ -1,0 +1,148 @@
+"""`onethrone pack` and `unpack`: a run in one file, the same bytes each time, and hostile archives refused."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+import zipfile
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.results import packed
+from tests.support.paths import HISTORIES
+
+HISTORY = HISTORIES / "bad-deaf-leader-stays.jsonl"
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Path:
+    """The folder of a run."""
+    folder = tmp_path / "results" / "nightly" / "20261221T073620Z"
+    (folder / "n1").mkdir(parents=True)
+    shutil.copy(HISTORY, folder / "history.jsonl")
+    (folder / "n1" / "server.log").write_text("élection\n")
+    (folder / "current").symlink_to("n1")
+    return folder
+
+
+def onethrone(*words: str | Path) -> object:
+    with pytest.raises(SystemExit) as ended:
+        main([str(word) for word in words])
+    return ended.value.code
+
+
+def files_of(folder: Path) -> dict[str, bytes]:
+    return {
+        str(p.relative_to(folder)): p.read_bytes() for p in folder.rglob("*") if p.is_file() and p.name != "SHA256SUMS"
+    }
+
+
+def test_a_run_comes_back_as_it_was_without_its_links(run: Path, tmp_path: Path) -> None:
+    back = packed.unpack(packed.pack(run, tmp_path / "a.zip"))
+    assert back == tmp_path / "a"
+    assert files_of(back) == {name: data for name, data in files_of(run).items() if not name.startswith("current")}
+    assert not (back / "current").exists()
+
+
+def test_the_same_files_make_the_same_bytes(run: Path, tmp_path: Path) -> None:
+    first = packed.pack(run, tmp_path / "a.zip")
+    copy = tmp_path / "copy"
+    shutil.copytree(run, copy, symlinks=True)
+    os.utime(copy / "history.jsonl", (1, 1))
+    (copy / "history.jsonl").chmod(0o600)
+    assert packed.pack(copy, tmp_path / "b.zip").read_bytes() == first.read_bytes()
+    assert packed.pack(packed.unpack(first), tmp_path / "c.zip").read_bytes() == first.read_bytes()
+
+
+def test_a_command_takes_the_file_in_place_of_the_folder(
+    run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert onethrone("pack", run) == 0
+    assert capsys.readouterr().out == "20261221T073620Z-nightly.zip\n"
+    assert onethrone("check", "20261221T073620Z-nightly.zip") == 1
+    assert "unpacked into 20261221T073620Z-nightly" in capsys.readouterr().err
+    assert onethrone("check", "20261221T073620Z-nightly.zip") == 1, "and again, from the folder that is there"
+    assert capsys.readouterr().err == ""
+
+
+def test_a_folder_that_is_something_else_is_never_touched(
+    run: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = packed.pack(run, tmp_path / "a.zip")
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a" / "mine").write_text("mine")
+    assert onethrone("unpack", file) == 254
+    assert "is there already, and is something else" in capsys.readouterr().err
+    assert files_of(tmp_path / "a") == {"mine": b"mine"}
+
+
+# ---- hostile archives ------------------------------------------------------------------------------------------------
+
+
+def with_member(
+    name: str, data: bytes = b"x", mode: int = stat.S_IFREG | 0o644, method: int = zipfile.ZIP_DEFLATED
+) -> Callable[[Path], None]:
+    def change(file: Path) -> None:
+        info = zipfile.ZipInfo(name)
+        info.external_attr = mode << 16
+        info.compress_type = method
+        with zipfile.ZipFile(file, "a") as archive:
+            archive.writestr(info, data)
+
+    return change
+
+
+def with_a_changed_byte(file: Path) -> None:
+    data = bytearray(file.read_bytes())
+    data[len(data) // 2] ^= 1
+    file.write_bytes(data)
+
+
+def cut(file: Path) -> None:
+    file.write_bytes(file.read_bytes()[:-100])
+
+
+def without_checksums(file: Path) -> None:
+    with zipfile.ZipFile(file, "w") as archive:
+        archive.write(HISTORY, "history.jsonl")
+
+
+@pytest.mark.parametrize(
+    ("change", "says"),
+    [
+        (with_member("../outside"), "is not the name of a file in a run"),
+        (with_member("/etc/outside"), "is not the name of a file in a run"),
+        (with_member("n1/../../outside"), "is not the name of a file in a run"),
+        (with_member("n1/\x1b[2J"), "is not the name of a file in a run"),
+        (with_member("link", b"/etc/passwd", stat.S_IFLNK | 0o777), "is a link"),
+        (with_member("slow", method=zipfile.ZIP_LZMA), "is compressed by another method"),
+        (with_member("more"), "its files are not those of its SHA256SUMS"),
+        (with_member("bomb", bytes(packed.SMALL_BYTES)), "would unpack to far more than a run has"),
+        (with_a_changed_byte, "damaged"),
+        (cut, "damaged"),
+        (without_checksums, "it has no SHA256SUMS"),
+    ],
+)
+def test_a_hostile_archive_is_refused_in_one_sentence_and_leaves_nothing(
+    run: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], change: Callable[[Path], None], says: str
+) -> None:
+    place = tmp_path / "place"
+    place.mkdir()
+    file = packed.pack(run, place / "a.zip")
+    change(file)
+    before = sorted(tmp_path.rglob("*"))
+    assert onethrone("check", file) == 254
+    error = capsys.readouterr().err
+    assert says in error
+    assert error.count("\n") == 1
+    assert sorted(tmp_path.rglob("*")) == before
+
+
+def test_a_run_that_was_unpacked_keeps_the_name_of_its_pack() -> None:
+    for folder in ("results/toy/20261226T143522Z", "downloads/20261226T143522Z-toy"):
+        assert packed.name_of(Path(folder)) == "20261226T143522Z-toy.zip"

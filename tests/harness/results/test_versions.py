@@ -1,0 +1,40 @@
+"""Reports name the version of Onethrone, and that of the system under test."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from onethrone.harness.campaign import host_run, journal, report
+from onethrone.harness.results import version
+from tests.checker.story import SETTINGS, good
+from tests.support.campaign_folders import night, run_of
+from tests.support.outputs import command, facts
+
+
+@pytest.mark.parametrize("logged", [False, True])
+def test_the_reports_of_a_run_and_of_its_night_name_both_versions(
+    logged: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """NATS has its version in its settings; etcd logs it when it starts."""
+    story = good()
+    story.ops[0].value.update(system="thing", settings=SETTINGS | ({} if logged else {"version": "3.4.5"}))
+    for op in story.ops:
+        if logged and op.f == "started":
+            op.value["version"] = "3.4.5"
+    campaign, job = night(tmp_path / "night", None), run_of(2)
+    folder = campaign / "runs" / job.id
+    run = folder / job.id / "20261127T180000Z"
+    run.mkdir(parents=True)
+    story.write(run / "history.jsonl")
+    (folder / journal.SPEC).write_bytes(msgspec.json.encode(journal.WorkSpec(job)))
+    host_run.judge(campaign, folder, "whole", "")
+    report.write(campaign)
+    command(capsys, "report", run)
+    for shown in (facts(run), facts(campaign)):
+        assert (shown["system"], shown["judged by"]) == ("thing 3.4.5", f"Onethrone {version.full()}")
+    summary = json.loads((campaign / "summary.json").read_bytes())
+    assert (summary["systems"], summary["program"]) == (["thing 3.4.5"], version.full())

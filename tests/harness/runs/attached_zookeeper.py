@@ -1,0 +1,80 @@
+"""Runs that attach to an existing ZooKeeper ensemble, and what they change on its hosts."""
+
+from __future__ import annotations
+
+import difflib
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+from onethrone.harness.hosts.ssh.remote import Remote
+
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+HOSTS = ("n1", "n2", "n3")
+
+
+def changes(before: dict[str, list[str]], after: dict[str, list[str]]) -> list[str]:
+    """Each line that came or went."""
+    return [
+        line
+        for host, lines in before.items()
+        for line in difflib.unified_diff(lines, after[host], host, host, n=0, lineterm="")
+    ]
+
+
+def serves(config: Path) -> bool:
+    """Whether every server follows a leader, or is it."""
+    modes = []
+    for host in HOSTS:
+        with Remote(host, config) as remote:
+            modes.append(remote.run("echo srvr | nc -w 2 127.0.0.1 2181 | grep Mode", check=False).text)
+    return sorted(modes) == ["Mode: follower", "Mode: follower", "Mode: leader"]
+
+
+def plan(
+    config: Path,
+    folder: Path,
+    attach: str = 'unit = "zookeeper.service"',
+    system: str = "zookeeper",
+    lease_s: float = 60,
+) -> Path:
+    """A plan of 60 s."""
+    file = folder / "plan.toml"
+    file.write_text(
+        f"""
+        name = "attached"
+        seed = 7
+        system = "{system}"
+        [attach]
+        {attach}
+        [hosts]
+        names = ["n1", "n2", "n3"]
+        ssh_config = "{config}"
+        allowed = ["n1", "n2", "n3"]
+        [nemesis]
+        lease_s = {lease_s}
+        """
+    )
+    return file
+
+
+def run(plan: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [*ONETHRONE, "run", "--plan", str(plan), "--results", str(plan.parent / "results"), *words],
+        capture_output=True,
+        text=True,
+        timeout=900,
+        check=False,
+    )
+
+
+def verdict(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
+    """Valid, or unknown for no other reason than a busy machine."""
+    assert done.returncode in (0, 2), done.stderr + done.stdout
+    found: dict[str, Any] = json.loads(done.stdout)
+    assert not found["violations"], found
+    if found["valid"] == "unknown":
+        assert "the processor" in found["summary"], found["summary"]
+    return found

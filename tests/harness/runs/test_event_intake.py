@@ -1,0 +1,267 @@
+"""A run hears everything, or says that it did not: hostile lines, a controller that stands still, killed injectors.
+
+Each test is a run under a schedule that a run survives as valid where nobody interferes; the last of them says
+so.  None of the others may end as valid, and none may accuse the servers, which do what they should.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import Op, read
+from onethrone.checker.verdict import Verdict, check
+from onethrone.harness.hosts.provision.lab import Lab
+from tests.support.ending import until_it_ends
+from tests.support.paths import SCHEDULES
+
+pytestmark = pytest.mark.lab
+
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+SCHEDULE = SCHEDULES / "one-cut.json"
+LEASE_S = 6.0
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    """Hosts that outlive the controller."""
+    with Lab.up(3, tmp_path_factory.mktemp("lab") / "lab", ephemeral=False) as made:
+        yield made
+
+
+def on_host(lab: Lab, host: str, command: str) -> str:
+    ended = subprocess.run(
+        ["ssh", "-F", lab.ssh_config, host, command], capture_output=True, text=True, timeout=60, check=True
+    )
+    return ended.stdout
+
+
+def until(what: Callable[[], Any], why: str, deadline_s: float = 90) -> Any:
+    end = time.monotonic() + deadline_s
+    while not (found := what()):
+        assert time.monotonic() < end, f"not within {deadline_s} s: {why}"
+        time.sleep(0.05)
+    return found
+
+
+class Run:
+    """A run under way: the cut of its schedule is over, and everybody follows a leader."""
+
+    def __init__(self, lab: Lab, folder: Path, *, lease_s: float = LEASE_S) -> None:
+        self.lab = lab
+        self.ssh_config = folder / "ssh_config"
+        self.ssh_config.write_text(lab.ssh_config.read_text())
+        self.results = folder / "results"
+        self.process = subprocess.Popen(
+            [*ONETHRONE, "run", "-F", str(self.ssh_config), "--hosts", "n1,n2,n3", "--results", str(self.results),
+             "--schedule", str(SCHEDULE), "--lease", str(lease_s)],
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+        )  # fmt: skip
+        try:
+            until(self._cut_is_over, "the cut is over")
+        except BaseException:
+            self.kill()
+            raise
+
+    def _cut_is_over(self) -> bool:
+        assert self.process.poll() is None, self.process.communicate()[0]
+        return any(op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop" for op in self.ops())
+
+    def ops(self) -> list[Op]:
+        history = next((path for path in self.results.glob("*/2*/history.jsonl")), None)
+        return list(read(history)) if history is not None and history.stat().st_size else []
+
+    @property
+    def directory(self) -> str:
+        """Of the run, on every host."""
+        folder = (self.results / "latest").resolve()
+        return f"/var/lib/onethrone/{folder.parent.name}-{folder.name}"
+
+    def kill_injector(self, host: str) -> None:
+        on_host(self.lab, host, f"kill -9 $(cat {self.directory}/injector/pid)")
+
+    def stand_still(self, for_s: float) -> None:
+        self.process.send_signal(signal.SIGSTOP)
+        time.sleep(for_s)
+        self.process.send_signal(signal.SIGCONT)
+
+    def end(self) -> tuple[Verdict, str]:
+        output, _ = until_it_ends(self.process, 180)
+        assert "Traceback" not in output, output
+        return check((self.results / "latest").resolve()), output
+
+    def kill(self) -> None:
+        if self.process.poll() is None:
+            self.process.send_signal(signal.SIGCONT)
+            self.process.terminate()
+            self.process.communicate(timeout=120)
+
+
+@pytest.fixture
+def run(lab: Lab, tmp_path: Path) -> Iterator[Run]:
+    made = Run(lab, tmp_path)
+    yield made
+    made.kill()
+    until(lambda: not any(ours(lab, host) for host in lab.hosts), "no process of the run is left")
+
+
+def ours(lab: Lab, host: str) -> list[str]:
+    return [line for line in on_host(lab, host, "ps -eo args=").splitlines() if "onethrone" in line and ".pyz" in line]
+
+
+def accuses_nobody(verdict: Verdict) -> None:
+    assert verdict.valid == "unknown", verdict.summary
+    assert verdict.violations == []
+
+
+WRITE = """
+import json, os, sys, time
+def event(**value):
+    return json.dumps({"host_time": time.monotonic_ns(), "f": "state", "value": value}).encode() + b"\\n"
+file = os.open(sys.argv[1] + "/events.jsonl", os.O_WRONLY | os.O_APPEND)
+"""
+HOSTILE = """
+for line in (b"no JSON\\n", b"[" * 100000 + b"\\n", b"\\xff\\n", b"x" * 600000 + b"\\n", event(role="KING"),
+             b'{"host_time": 1, "f": "state", "value": {"role": "LOOKING"}}\\n'):
+    os.write(file, line)
+"""
+ANOTHER_LEADER = """
+epoch, sid = map(int, sys.argv[2:])
+os.write(file, event(sid=sid, role="LEADING", phase="broadcast", leader=sid, epoch=epoch, established=True))
+"""
+
+
+def write(run: Run, host: str, script: str, *arguments: object) -> None:
+    words = " ".join(map(str, (run.directory, *arguments)))
+    subprocess.run(
+        ["ssh", "-F", run.lab.ssh_config, host, f"python3 - {words}"],
+        input=WRITE + script, text=True, timeout=60, check=True, capture_output=True,
+    )  # fmt: skip
+
+
+def test_lines_that_cannot_be_read_are_ops_and_what_comes_after_them_is_heard(run: Run) -> None:
+    write(run, "n2", HOSTILE)
+    until(lambda: sum(op.f == "unreadable" for op in run.ops()) == 6, "every line is an op")
+    heard = sum(op.process == "n2" for op in run.ops())
+    on_host(run.lab, "n2", f"pkill -9 -f '{run.directory}/[o]nethrone-node.pyz'")
+    until(lambda: sum(op.process == "n2" for op in run.ops()) > heard, "n2 is heard after them")
+    verdict, _ = run.end()
+    accuses_nobody(verdict)
+    streams = run.ops()[-1].value["streams"]
+    assert streams["n2"]["sent"] == streams["n2"]["received"] + 6
+    assert streams["n1"]["sent"] == streams["n1"]["received"]
+
+
+def test_a_second_leader_of_an_epoch_after_lines_that_cannot_be_read_is_a_violation(run: Run) -> None:
+    leader, epoch = [
+        (op.process, op.value["epoch"]) for op in run.ops() if op.f == "state" and op.value["established"]
+    ][-1]
+    other = next(sid for sid in (2, 3) if f"n{sid}" != leader)
+    write(run, f"n{other}", HOSTILE + ANOTHER_LEADER, epoch, other)
+    verdict, _ = run.end()
+    assert verdict.valid is False
+    assert "unique-leader" in verdict.broken
+
+
+@pytest.mark.parametrize("leases", [1.5, 3.5])
+def test_a_controller_that_stood_still_for_longer_than_a_lease_knows_nothing(run: Run, leases: float) -> None:
+    run.stand_still(leases * LEASE_S)
+    verdict, output = run.end()
+    accuses_nobody(verdict)
+    assert re.search("undid every fault|it is lost", output), output
+
+
+def test_where_an_injector_was_killed_the_host_is_lost_at_once_and_nobody_is_accused(run: Run) -> None:
+    run.kill_injector("n2")
+    until(lambda: "n2: it is lost" in log(run), "the loss is said")
+    assert run.process.poll() is None
+    verdict, output = run.end()
+    accuses_nobody(verdict)
+    assert "n2: it is lost" in output
+
+
+def test_injectors_killed_while_the_controller_stood_still_accuse_nobody(run: Run) -> None:
+    run.process.send_signal(signal.SIGSTOP)
+    for host in ("n1", "n2"):
+        run.kill_injector(host)
+    time.sleep(1.5 * LEASE_S)
+    run.process.send_signal(signal.SIGCONT)
+    verdict, _ = run.end()
+    accuses_nobody(verdict)
+
+
+def test_a_server_whose_injector_and_guardian_were_killed_is_ended_by_the_controller(run: Run) -> None:
+    on_host(run.lab, "n2", "pkill -9 -f '[o]nethrone-injector.pyz serve'")
+    stays = [line for line in ours(run.lab, "n2") if "onethrone-node.pyz" in line]
+    assert stays, "nobody is left who would end it"
+    strange = subprocess.Popen(["ssh", "-F", run.lab.ssh_config, "n2", "exec sleep 611"], stdin=subprocess.DEVNULL)
+    try:
+        verdict, output = run.end()
+        accuses_nobody(verdict)
+        assert re.search(r"n2: ended the server that its injector left \(process \d+\)", output), output
+        assert ours(run.lab, "n2") == []
+        assert "sleep 611" in on_host(run.lab, "n2", "ps -eo args=")
+        assert on_host(run.lab, "n2", "ls /var/lib/onethrone").split() == []
+    finally:
+        strange.kill()
+        strange.wait(20)
+
+
+def test_a_config_that_vanishes_and_a_connection_that_breaks_make_a_lost_host_and_a_verdict(run: Run) -> None:
+    run.ssh_config.unlink()
+    # The last of these words kills the session that it came through.
+    subprocess.run(
+        ["ssh", "-F", run.lab.ssh_config, "n2", "pkill -KILL -f '^sshd: root'"],
+        capture_output=True, timeout=60, check=False,
+    )  # fmt: skip
+    until(lambda: "n2: it is lost" in log(run), "the loss is said", 30)
+    verdict, output = run.end()
+    accuses_nobody(verdict)
+    assert "ssh_config" in output
+    assert "n2: its injector is lost, and it cannot be healed now" in output
+
+
+CLOSE = (
+    "nft add table inet firewall; nft 'add chain inet firewall input { type filter hook input priority 0; }'; "
+    "nft 'add rule inet firewall input tcp dport { 2888, 3888 } reject with tcp reset'"
+)
+
+
+def test_servers_whose_ports_a_firewall_closed_during_the_run_are_not_accused_of_having_no_leader(run: Run) -> None:
+    for host in run.lab.hosts:
+        on_host(run.lab, host, CLOSE)
+    try:
+        verdict, output = run.end()
+    finally:
+        for host in run.lab.hosts:
+            on_host(run.lab, host, "nft delete table inet firewall")
+    accuses_nobody(verdict)
+    assert "n1 cannot reach n2 at 10.42.0.2 ports 2888 and 3888: connection refused" in output
+
+
+def log(run: Run) -> str:
+    return (run.results / "latest" / "controller.log").read_text()
+
+
+def test_when_every_host_is_lost_the_run_ends(run: Run) -> None:
+    for host in run.lab.hosts:
+        run.kill_injector(host)
+    verdict, _ = run.end()
+    accuses_nobody(verdict)
+    end = run.ops()[-1].value
+    assert end["complete"] is False
+    assert all(f"{host}: it is lost" in end["reason"] for host in run.lab.hosts)
+
+
+def test_nothing_of_this_is_said_where_nobody_interferes(run: Run) -> None:
+    verdict, output = run.end()
+    assert verdict.valid is True, verdict.summary
+    assert "lost" not in output.replace("was lost", "").replace("values was lost", "")

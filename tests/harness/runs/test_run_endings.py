@@ -1,0 +1,161 @@
+"""However a run ends, its exit code, results.json, report, terminal and `serve` say the same.
+
+Only the hosts are replaced: by a forged history, and the error that ended the run.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from onethrone.checker.catalog import PROMISE_NAMES
+from onethrone.checker.verdict import check
+from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.runs import run as runs
+from tests.checker.story import Story, good
+from tests.support.outputs import VALID, command, facts, pages_say
+
+Change = Callable[[Story], object]
+RUN = ("run", "--hosts", "lab:3", "--seed", "1", "--quiet", "--results")
+
+
+class Ending(NamedTuple):
+    """How a good run is changed and ended, and what every output must say of it."""
+
+    changes: list[Change]
+    word: str
+    code: int
+    says: str
+    error: BaseException | None = None
+
+
+def stated(**fields: Any) -> Change:
+    return lambda story: story.ops[0].value.update(fields)
+
+
+def ended(**fields: Any) -> Change:
+    return lambda story: story.ops[-1].value.update(fields)
+
+
+def without(*fs: str) -> Change:
+    def change(story: Story) -> None:
+        story.told = [told for told in story.told if told[2].f not in fs]
+
+    return change
+
+
+def two_leaders(story: Story) -> None:
+    story.lead("n1", epoch=1, at=1.4)
+
+
+def no_leader(story: Story) -> None:
+    story.told = Story(3).told
+    story.end(at=1.0)
+
+
+FAILED, CTRL_C = HarnessError("no host is left"), KeyboardInterrupt("interrupted by SIGINT")
+EARLY, PLANTED = ended(complete=False, reason="it was stopped"), stated(bug="half-quorum")
+LOSSY = {host: {"sent": 10, "received": 9} for host in ("n1", "n2", "n3")}
+
+ENDINGS = {
+    "valid": Ending([], "valid", 0, "had one leader each"),
+    "invalid": Ending([two_leaders], "invalid", 1, "unique-leader"),
+    "no leader": Ending([no_leader], "unknown", 2, "no leader was ever established"),
+    "no fault": Ending([without("kill", "partition")], "unknown", 2, "no fault was verified"),
+    "no write": Ending([without("create", "read-all")], "unknown", 2, "acknowledged"),
+    "no final read": Ending([without("read-all")], "unknown", 2, "durability"),
+    "no acts": Ending([lambda story: story.drop("phase", at=5.0)], "unknown", 2, "convergence"),
+    "nothing is judged": Ending([stated(unjudged=list(PROMISE_NAMES))], "unknown", 2, "no promise is judged"),
+    "events are missing": Ending([ended(streams=LOSSY)], "unknown", 2, "10 events and 9 arrived"),
+    "events are not counted": Ending([ended(streams={})], "unknown", 2, "how many events"),
+    "hindered": Ending([ended(hindered={"n1": "n1 cannot reach n2"})], "unknown", 2, "n1 cannot reach n2"),
+    "incomplete": Ending([EARLY], "unknown", 2, "before its time"),
+    "cut off": Ending([without("end")], "unknown", 255, "cut off", FAILED),
+    "failed": Ending([EARLY], "unknown", 255, "before its time", FAILED),
+    "failed after a violation": Ending([two_leaders, EARLY], "invalid", 1, "unique-leader", FAILED),
+    "failed after the last op": Ending([], "unknown", 255, "no host is left", FAILED),
+    "interrupted": Ending([EARLY], "unknown", 255, "before its time", CTRL_C),
+    "interrupted after a violation": Ending([two_leaders, EARLY], "invalid", 1, "unique-leader", CTRL_C),
+    "interrupted after the last op": Ending([], "unknown", 255, "SIGINT", CTRL_C),
+    "planted bug found": Ending([PLANTED, two_leaders], "invalid", 1, "unique-leader"),
+    "planted bug not found": Ending([PLANTED], "valid", 0, "had one leader each"),
+}
+
+
+def forge(monkeypatch: pytest.MonkeyPatch, changes: list[Change] | None, error: BaseException | None = None) -> None:
+    """Let every run write a good history with these changes (None: no history), and then raise the error."""
+
+    def carry_out(run: runs._HostsRun, _: object) -> None:
+        if changes is not None:
+            story = good()
+            for change in changes:
+                change(story)
+            story.write(run.folder.history)
+            run.folder.begin()
+        if error:
+            raise error
+
+    monkeypatch.setattr(runs._HostsRun, "carry_out", carry_out)
+
+
+@pytest.mark.parametrize("name", ENDINGS)
+def test_every_output_of_a_run_gives_the_same_verdict(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    ending = ENDINGS[name]
+    forge(monkeypatch, ending.changes, ending.error)
+    code, out, _ = command(capsys, *RUN, tmp_path)
+    folder = (tmp_path / "latest").resolve()
+    results = json.loads((folder / "results.json").read_bytes())
+    assert (code, results["valid"]) == (ending.code, VALID[ending.word])
+    *failure, sentence, report = out.splitlines()
+    assert (sentence, report) == (results["summary"], str(folder / "report.html"))
+    assert sentence.startswith(f"{ending.word.capitalize()}: ")
+    assert ending.says in sentence
+    lines: dict[object, list[str]] = {
+        None: [],
+        FAILED: ["The harness failed: no host is left"],
+        CTRL_C: ["Interrupted by SIGINT."],
+    }
+    assert failure == lines[ending.error]
+    violations = check(folder).violations
+    pages_say(folder, ending.word, sentence, violations[0].message if violations else sentence)
+    assert ("planted bug half-quorum" in facts(folder)["system"]) == (PLANTED in ending.changes)
+
+    code, out, _ = command(capsys, *RUN, tmp_path, "--json")
+    printed = json.loads(out)
+    assert (code, printed["valid"], printed["summary"]) == (ending.code, results["valid"], sentence)
+    assert printed["failure"] == str(ending.error or "")
+
+
+@pytest.mark.parametrize(("error", "expected"), [(UsageError("n1 is unusable"), 254), (FAILED, 255), (CTRL_C, 255)])
+def test_no_output_gives_a_verdict_if_nothing_ran(
+    error: BaseException,
+    expected: int,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    forge(monkeypatch, None, error)
+    code, out, err = command(capsys, *RUN, tmp_path / "results")
+    assert (code, out) == (expected, "")
+    assert str(error).removesuffix(" by SIGINT") in err
+    assert {file.name for file in tmp_path.rglob("*") if file.is_file()} <= {"plan.toml", "controller.log"}
+
+
+CLAIMS = {"unique-leader": "one leader each", "convergence": "waited more than", "durability": "was lost"}
+
+
+@pytest.mark.parametrize("unjudged", CLAIMS)
+def test_a_summary_does_not_claim_what_was_not_judged(
+    unjudged: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    forge(monkeypatch, [stated(unjudged=[unjudged])])
+    code, out, _ = command(capsys, *RUN, tmp_path)
+    assert code == 0
+    assert [promise for promise, claim in CLAIMS.items() if claim not in out] == [unjudged]
+    assert f"(not judged: {unjudged})" in out

@@ -1,0 +1,32 @@
+"""Kinds of fault that only a whole ensemble on hosts shows: one run with each of them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from tests.support.lab_runs import onethrone, run_of
+from tests.support.paths import SCHEDULES
+
+pytestmark = pytest.mark.lab
+
+
+def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_carried_out_and_break_nothing(tmp_path: Path) -> None:
+    schedule = SCHEDULES / "whole-ensemble.json"
+    ended = onethrone("run", "--hosts", "lab:3", "--schedule", schedule, "--results", tmp_path)
+    assert ended.returncode in (0, 2), ended.stdout + ended.stderr  # acts as short as these need not prove anything
+    ops = list(read(run_of(tmp_path)))
+    answers = [op for op in ops if op.process == "nemesis" and op.type != "invoke"]
+    assert [op for op in answers if op.type != "ok"] == []
+    restarted = [op.value["hosts"] for op in answers if op.f == "rolling-restart" and op.value["step"] == "start"]
+    assert sorted(restarted) == [["n1"], ["n2"], ["n3"]]
+    [full] = [op.value for op in answers if op.f == "disk-full" and op.value["step"] == "start"]
+    [leader] = full["hosts"]
+    assert full["evidence"] == {leader: {"free_bytes": 0}}
+    asked = next(op.value["evidence"] for op in answers if op.f == "step-down")  # the new leader, if there is one
+    assert list(asked.values()) == [{"answer": "stepping down"}]
+    assert (leader, 10) in [(op.process, op.value.get("code")) for op in ops if op.f == "stopped"]  # it could not write
+    [held] = [op.value["evidence"] for op in answers if op.f == "hold" and op.value["step"] == "stop"]
+    assert sum(seen.get("packets", 0) for seen in held.values()) > 0

@@ -1,0 +1,60 @@
+"""A complete run over OpenSSH's own connections: one control master per host while it lasts, and none after it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.lab
+
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+HOSTS = ["n1", "n2", "n3"]
+
+
+def masters(directory: str) -> list[str]:
+    """The hosts of the `ssh` processes that have their control sockets below `directory`."""
+    found = []
+    for entry in Path("/proc").iterdir():
+        try:
+            words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
+        except OSError:
+            continue
+        if words[0].endswith("/ssh") and any(word.startswith(directory) for word in words):
+            found.append(words[-2])
+    return sorted(found)
+
+
+def test_a_run_holds_one_master_per_host_and_leaves_none(tmp_path: Path) -> None:
+    with tempfile.TemporaryDirectory(dir="/tmp") as temporary:
+        command = [*ONETHRONE, "run", "--hosts", "lab:3", "--ssh", "openssh", "--time-limit", "32", "--seed", "7"]
+        run = subprocess.Popen(
+            [*command, "--quiet", "--results", str(tmp_path)],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            env=os.environ | {"TMPDIR": temporary},
+        )
+        try:
+            seen: Counter[str] = Counter()
+            until = time.monotonic() + 240
+            while run.poll() is None and time.monotonic() < until:
+                seen[" ".join(masters(temporary))] += 1
+                time.sleep(0.2)
+            said = run.communicate(timeout=60)[0]
+        finally:
+            run.kill()
+            run.wait()
+        assert run.returncode == 0, said
+        assert said.startswith("Valid: ")
+        # While hosts are checked there are more: those on which sessions are counted, and `ssh` before it runs a proxy.
+        del seen[""]  # on a busy machine, to make the lab may take longer than the run
+        assert seen.most_common(1)[0][0] == " ".join(HOSTS)
+        assert masters(temporary) == []
+        assert [path.name for path in Path(temporary).iterdir() if path.name.startswith("onethrone-ssh-")] == []

@@ -1,0 +1,37 @@
+"""A run does not begin on a server of whose log nothing is understood."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from onethrone.checker.history import read
+from onethrone.checker.verdict import check
+from tests.support.lab_runs import onethrone
+
+pytestmark = pytest.mark.lab
+
+SYSTEM = r"""
+detect_s = 1.0
+start = '''
+if [ {host} = n2 ]; then echo "the Leader is now n1"; else echo "leader is n1 in epoch 1"; fi
+echo "compaction done"; exec sleep 600'''
+[says]
+leads = 'leader is {id} in epoch (?P<epoch>\d+)'
+follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
+[claims]
+convergence = "1s"
+"""
+
+
+def test_one_host_whose_log_is_not_understood_stops_the_run_before_the_first_fault(tmp_path: Path) -> None:
+    (tmp_path / "toy.toml").write_text(SYSTEM)
+    (tmp_path / "plan.toml").write_text('system = "toy.toml"\nhosts.make = "lab:3"\ntime.start_s = 5\n')
+    ended = onethrone("run", "--plan", tmp_path / "plan.toml", "--results", tmp_path / "results", "--quiet")
+    assert ended.returncode == 254, ended.stdout + ended.stderr
+    assert "n2: what its server reports is not understood, for example: the Leader is now n1\n" in ended.stderr
+    assert "Check the patterns under [says]." in ended.stderr
+    run = tmp_path / "results" / "latest"
+    assert not [op for op in read(run) if op.process == "nemesis"]
+    assert check(run).valid == "unknown", "the servers are not accused of having no leader"

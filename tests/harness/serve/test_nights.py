@@ -1,0 +1,76 @@
+"""`onethrone serve` shows how the nights of a campaign went, one after the other."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import msgspec
+
+from onethrone.harness.campaign.coverage import Coverage, Lengths
+from onethrone.harness.campaign.report import write
+from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, ReleaseRun, TriedRelease
+from onethrone.harness.serve.server import serving
+from tests.support.campaign_folders import broke, night
+from tests.support.failover_results import measured, row
+from tests.support.serving import get
+
+FELL = broke("epoch-decreased", "n1's accepted epoch fell from 2 to 0")
+LOST = broke("lost-write", "<script>alert(1)</script> was lost")
+BISECTED: dict[str, Outcome] = {"1": "broken", "2": "held"}
+
+
+def test_each_night_says_which_of_its_failures_the_one_before_did_not_have(tmp_path: Path) -> None:
+    lengths = Lengths()
+    lengths.take(400.0)
+    for day, runs in enumerate([(FELL, None), (FELL, LOST), (Coverage(elections={"kill": lengths}),)], 1):
+        write(night(tmp_path / "nightly" / f"202612{day:02}T210000Z", *runs))
+    (tmp_path / "nightly" / "20261204T210000Z").mkdir()
+    (tmp_path / "nightly" / "20261204T210000Z" / "summary.json").write_text("[")
+    with serving(tmp_path) as server:
+        page = get(server, "/nights")
+        assert 'href="/nights"' in get(server, "/").body
+    assert page.status == 200
+    rows = [
+        re.sub(r"<[^>]+>", " ", row).split() for row in re.findall(r'<tr class="\w+">(.*?)</tr>', page.body, re.DOTALL)
+    ]
+    # verdict, day, time, runs, those that broke a promise, distinct failures, and how many of these are new
+    assert [row[:2] + row[3:7] for row in rows] == [
+        ["valid", "2026-12-03", "1", "0", "0", "0"],
+        ["invalid", "2026-12-02", "2", "2", "2", "1"],
+        ["invalid", "2026-12-01", "2", "1", "1", "0"],  # 0 faults: nothing is new in the first night
+    ]
+    assert "median" in page.body
+    assert re.search(r"<title>2026-12-03 21:00:00: \d+</title>", page.body)
+
+
+def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path: Path) -> None:
+    releases = [TriedRelease(v, [ReleaseRun(outcome, "", "")]) for v, outcome in BISECTED.items()]
+    bisection = Bisection(
+        onethrone="1", began="", source="", system="nats", promise="votes", hosts="", asked=1, releases=releases
+    )
+    results = {
+        "failover": measured(row([1200.0])),
+        "bisect": bisection.to_dict(),
+        "preflight": {"valid": False, "summary": "No: votes did not hold", "system": "etcd"},
+    }
+    for kind, result in results.items():
+        folder = tmp_path / kind / "20261201T210000Z"
+        folder.mkdir(parents=True)
+        (folder / f"{kind}.json").write_bytes(msgspec.json.encode(result))
+        (folder / "report.html").write_text("<p>a page")
+    with serving(tmp_path) as server:
+        assert {each.kind: (each.verdict, each.sentence) for each in server.catalogue.rows()} == {
+            "failover": ("valid", "The longest median time without a leader is 1.20 s: onethrone, kill"),
+            "bisect": ("valid", "nats 2 is the first good release: votes breaks up to 1"),
+            "preflight": ("invalid", "No: votes did not hold"),
+        }
+        for kind in results:
+            page = f"/r/{kind}/20261201T210000Z/report.html"
+            assert page in get(server, "/").body
+            assert get(server, page).headers["content-type"].startswith("text/html")
+
+
+def test_results_without_a_campaign_say_how_to_make_one(tmp_path: Path) -> None:
+    with serving(tmp_path) as server:
+        assert "There is no campaign here yet." in get(server, "/nights").body

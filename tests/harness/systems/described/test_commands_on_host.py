@@ -1,0 +1,240 @@
+"""The program that runs the commands of a described system on a host, on the oldest Python that a host may have."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import pwd
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.harness.systems.described import commands_on_host
+from onethrone.harness.systems.described.clients import CommandClients
+from onethrone.harness.systems.described.commands_on_host import MARK
+from onethrone.harness.workloads.base import Failed, Unknown
+from tests.support.addresses import network
+
+PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]
+USER = "nobody"
+DAEMON = "(setsid timeout 120 sh -c 'while test -e ../commands.json; do sleep 1; done' &)"
+"""Keeps its output open for as long as the test lasts."""
+
+
+@pytest.fixture(params=PYTHONS)
+def python(request: pytest.FixtureRequest) -> str:
+    assert len(PYTHONS) == 2, "install pypy3: hosts have Python 3.9"
+    python: str = request.param
+    return python
+
+
+class Server:
+    """The program, begun as an injector begins it, and what it has printed."""
+
+    def __init__(self, folder: Path, process: subprocess.Popen[bytes]) -> None:
+        self.folder = folder
+        self.process = process
+
+    @property
+    def log(self) -> str:
+        return (self.folder / "server.log").read_text()
+
+    def events(self) -> list[dict[str, Any]]:
+        return [json.loads(line.partition(MARK)[2]) for line in self.log.splitlines() if MARK in line]
+
+    def wait(self, what: Callable[[], object], within_s: float = 60.0) -> None:
+        until = time.monotonic() + within_s
+        while not what():
+            assert time.monotonic() < until, self.log[-2000:]
+            time.sleep(0.02)
+
+    def group(self) -> list[str]:
+        found = subprocess.run(
+            ["pgrep", "-r", "D,R,S,T", "-g", str(self.process.pid)], capture_output=True, text=True, check=False
+        )
+        return found.stdout.split()
+
+
+@contextlib.contextmanager
+def running(python: str, start: str, **more: Any) -> Iterator[Server]:
+    """In a folder that every user may enter, as those of runs are."""
+    folder = Path("/tmp") / f"described-{time.monotonic_ns()}"
+    folder.mkdir(0o755)
+    commands = {"user": USER, "start": start, "ready": "", "ask": "", "every_s": 0.1, "files": {}, "clients": None}
+    (folder / "commands.json").write_text(json.dumps(commands | more))
+    program = folder / "commands_on_host.py"
+    shutil.copy(commands_on_host.__file__, program)
+    process = None
+    try:
+        with (folder / "server.log").open("ab") as log:
+            process = subprocess.Popen(
+                [python, program, folder / "commands.json"], stdout=log, stderr=log, start_new_session=True
+            )
+        yield Server(folder, process)
+    finally:
+        if process is not None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        shutil.rmtree(folder)
+
+
+def test_commands_run_unprivileged_among_their_files(python: str) -> None:
+    files = {"conf/a.conf": "hello\n"}
+    with running(python, "id -un; cat conf/a.conf; echo more >> conf/a.conf; pwd", files=files) as server:
+        assert server.process.wait(30) == 0
+        user = USER if os.geteuid() == 0 else pwd.getpwuid(os.geteuid()).pw_name
+        printed = [line for line in server.log.splitlines() if MARK not in line]
+        assert printed == [user, "hello", str(server.folder / "data")]
+
+
+def test_its_exit_code_is_the_servers_and_nobody_outlives_the_server(python: str) -> None:
+    with running(python, "sleep 1000 & trap '' TERM; exit 7") as server:
+        assert server.process.wait(30) == 7
+        server.wait(lambda: not server.group())
+
+
+def test_a_daemon_does_not_outlive_the_command_that_started_it() -> None:
+    """PyPy's ctypes is not everywhere, so only our own Python is held to it."""
+    with running(sys.executable, "setsid sleep 1000 & echo daemon $!; sleep 0.3") as server:
+        assert server.process.wait(30) == 0
+        (daemon,) = re.findall(r"^daemon (\d+)$", server.log, re.MULTILINE)
+        state = ["ps", "-o", "stat=", "-p", daemon]
+        server.wait(lambda: subprocess.run(state, capture_output=True, check=False).stdout.strip()[:1] in (b"", b"Z"))
+
+
+def test_a_signal_to_the_group_ends_the_server_in_its_own_way(python: str) -> None:
+    with running(python, "trap 'echo bye; exit 3' TERM; echo trapped; while :; do sleep 0.1; done") as server:
+        server.wait(server.events)
+        server.wait(lambda: "trapped" in server.log.splitlines())
+        os.killpg(server.process.pid, signal.SIGTERM)
+        assert server.process.wait(30) == 3
+        assert "bye" in server.log
+
+
+def test_it_is_ready_when_the_command_succeeds(python: str) -> None:
+    with running(python, "sleep 0.5; touch ready; sleep 1000", ready="test -e ready") as server:
+        server.wait(lambda: {"ready": True} in server.events())
+        assert (server.folder / "data/ready").exists()
+
+
+@pytest.mark.parametrize("command", ["sleep 1000", "yes", "sleep 1000 & echo hello", DAEMON])
+def test_a_command_that_hangs_or_prints_without_end_has_no_answer(command: str) -> None:
+    with running(sys.executable, "sleep 1000", ask=command) as server:
+        server.wait(lambda: len(server.events()) > 1)
+        answer = server.events()[1]
+        assert answer["answer"] is None
+        assert answer["took_s"] < commands_on_host.ASK_S + 15
+
+
+def test_a_command_that_changes_its_directory_changes_nobody_elses(python: str) -> None:
+    with running(python, "sleep 1000", ask="pwd; cd /") as server:
+        server.wait(lambda: len(server.events()) > 2)
+        assert {event["answer"] for event in server.events()[1:]} == {f"{server.folder}/data\n"}
+
+
+def test_a_server_that_prints_without_end_is_ended() -> None:
+    with running(sys.executable, "truncate -s 257M /dev/stdout; sleep 1000") as server:
+        assert server.process.wait(30) == 128 + signal.SIGKILL
+        with (server.folder / "server.log").open("rb") as log:
+            log.seek(-200, os.SEEK_END)
+            assert b"the server printed more than 256 MB" in log.read()
+
+
+def test_a_server_ends_when_its_time_is_over(python: str) -> None:
+    with running(python, "sleep 1000 & sleep 1000", for_s=0.5) as server:
+        assert server.process.wait(30) == 128 + signal.SIGKILL
+        assert server.events()[-1] == {"ended": "the time of the server is over"}
+        server.wait(lambda: not server.group())
+
+
+def test_clients_write_and_read_with_commands(python: str) -> None:
+    address, port = f"{network()}.1", 7099
+    commands = {
+        "address": address,
+        "port": port,
+        "write": "case {value} in 4) exit 3;; 5) exit 1;; *) touch v{value};; esac",
+        "read": "test ! -e v{value} || echo {value}",
+        "read_all": "ls | tr -d v",
+    }
+
+    def connect(to: int) -> socket.socket:
+        return socket.create_connection((address, to), 5)
+
+    with running(python, "sleep 1000", clients=commands) as server:
+        server.wait(lambda: socket.socket().connect_ex((address, port)) == 0)
+        clients = CommandClients(port, [3])
+        client = clients.connect(connect, 60)
+        for value in (1, 2, 30):
+            client.write(value)
+        assert client.read(2) == 2
+        assert client.read(7) is None
+        assert sorted(client.read_all(60)) == [1, 2, 30]
+        with pytest.raises(Failed):
+            client.write(4)
+        assert client.usable
+        with pytest.raises(Unknown):
+            client.write(5)
+        assert not client.usable
+        client.close()
+
+
+def test_a_question_that_cannot_be_started_has_no_answer_and_is_asked_again(python: str) -> None:
+    """If the questions ended in silence, the server would be judged by its last answer for the rest of the run."""
+    with running(python, "sleep 1000", ask="printf leader") as server:
+        server.wait(lambda: '"answer": "leader"' in server.log)
+        (server.folder / "data").rename(server.folder / "away")
+        server.wait(lambda: '"answer": null' in server.log)
+        (server.folder / "away").rename(server.folder / "data")
+        server.wait(lambda: '"answer": "leader"' in server.log.rpartition('"answer": null')[2])
+
+
+ASK_AS = """
+import os, socket, sys
+os.setuid(int(sys.argv[1]))
+with socket.socket() as connection:
+    connection.connect((sys.argv[2], int(sys.argv[3])))
+    connection.sendall(b'{"do": "write", "value": %d, "within_s": 30}\\n' % os.getuid())
+    connection.recv(100)
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can become other users")
+def test_only_root_and_the_login_user_may_run_the_commands_of_clients(python: str) -> None:
+    login, stranger, address = 4242, 4243, "127.0.0.1"
+    with socket.create_server((address, 0)) as probe:
+        port = probe.getsockname()[1]
+    clients = {"address": address, "port": port, "write": "echo {value} >> written", "read": "", "read_all": ""}
+    with running(python, "sleep 1000", clients=clients) as server:
+
+        def ask(uid: int) -> int:
+            words = [sys.executable, "-S", "-c", ASK_AS, str(uid), address, str(port)]
+            return subprocess.run(words, capture_output=True, timeout=60, check=False).returncode
+
+        os.chown(server.folder, login, login)
+        server.wait(lambda: ask(0) == 0)
+        ask(stranger)
+        assert ask(login) == 0
+        assert (server.folder / "data" / "written").read_text().split() == ["0", str(login)]
+
+
+def test_a_client_that_has_hung_up_is_nobody() -> None:
+    """The kernel may show root as the owner of a closed socket, whose request is still there to be read."""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as client,
+        listener.accept()[0] as connection,
+    ):
+        assert commands_on_host.peer_uid(connection) == os.geteuid()
+        client.close()
+        assert commands_on_host.peer_uid(connection) is None

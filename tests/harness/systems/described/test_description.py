@@ -1,0 +1,392 @@
+"""A system that a TOML file describes: what is read of it, and what is refused."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import socket
+import time
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.cli import main, systems
+from onethrone.harness.plan import toml
+from onethrone.harness.plan.file import load, save
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import (
+    Complaint,
+    Ensemble,
+    Follow,
+    Place,
+    ProcessStarted,
+    Said,
+    Statement,
+    System,
+    Unreadable,
+)
+from onethrone.harness.systems.described.commands_on_host import MARK
+from onethrone.harness.systems.described.description import read
+from onethrone.harness.systems.described.here import started
+from onethrone.harness.systems.described.patterns import Pattern
+from onethrone.harness.systems.described.trial import Trial
+from tests.support.addresses import network
+from tests.support.campaigns import until
+
+PLACES = {f"n{sid}": Place(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
+
+THING = r"""
+start = "thingd --me {id} --peers {peers} --friends {others} --join {first} ${HOME}"
+
+[peers]
+each = "{id}={address}:7000"
+
+[says]
+leads = 'I lead term (?P<epoch>\d+)'
+follows = ['(?P<leader>\w+) leads term (?P<epoch>\d+)', 'somebody leads']
+looks = 'election begins'
+votes = 'vote for (?P<leader>\w+) in (?P<epoch>\d+)'
+complains = 'panic.*'
+"""
+
+ASKED = r"""
+start = "thingd"
+ask.command = "thingctl status"
+ask.every_s = 0.5
+
+[says]
+leads = '''
+"role": "leader"
+"term": (?P<epoch>\d+)'''
+follows = '"leader": "(?P<leader>\w+)", "term": (?P<epoch>\d+)'
+looks = '"role": "candidate"'
+"""
+
+
+def made(folder: Path, text: str) -> System:
+    """The system that this text describes."""
+    path = folder / f"thing{time.monotonic_ns()}.toml"
+    path.write_text(text)
+    return registry.make(str(path), None, Ensemble(PLACES))
+
+
+def refused(folder: Path, text: str) -> list[str]:
+    with pytest.raises(UsageError) as caught:
+        made(folder, text)
+    return [line.partition(".toml:")[2] for line in str(caught.value).splitlines()]
+
+
+def said(log: Follow, *lines: str) -> list[Statement]:
+    return [statement for line in lines for statement in log.read(line)]
+
+
+def states(log: Follow, *lines: str) -> list[tuple[str, str | None, int | None, bool | None]]:
+    found = [statement for statement in said(log, *lines) if isinstance(statement, Said)]
+    return [(one.role, one.leader, one.epoch, one.established) for one in found]
+
+
+# ---- what servers print ----------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def log(tmp_path: Path) -> Follow:
+    return made(tmp_path, THING).follow("n2")
+
+
+def test_lines_say_who_leads_whom_in_which_epoch(log: Follow) -> None:
+    lines = ("election begins", "noise", "n1 leads term 4", "election begins", "I lead term 5", "somebody leads")
+    assert states(log, *lines) == [
+        ("LOOKING", None, None, False),
+        ("FOLLOWING", "n1", 4, False),
+        ("LOOKING", None, None, False),
+        ("LEADING", "n2", 5, True),
+        ("FOLLOWING", None, None, False),
+    ]
+
+
+def test_a_server_that_names_itself_as_the_leader_leads(log: Follow) -> None:
+    assert states(log, "n2 leads term 4") == [("LEADING", "n2", 4, True)]
+
+
+def test_a_server_takes_part_from_when_it_first_says_what_it_is(log: Follow) -> None:
+    assert said(log, "booting") == []
+    assert [type(one) for one in said(log, "election begins")] == [ProcessStarted, Said]
+    assert [type(one) for one in said(log, f'{MARK}{{"started": 7}}', "booting", "election begins")] == [
+        ProcessStarted,
+        Said,
+    ]
+
+
+def test_with_ready_it_takes_part_when_that_succeeds_and_nothing_is_lost(tmp_path: Path) -> None:
+    log = made(tmp_path, f'ready = "true"\n{THING}').follow("n2")
+    assert said(log, "I lead term 4", "election begins") == []
+    found = said(log, f'{MARK}{{"ready": true}}', "I lead term 5")
+    assert [type(one) for one in found] == [ProcessStarted, Said, Said, Said]
+
+
+def test_a_vote_is_a_statement_of_its_own(log: Follow) -> None:
+    *_, vote = said(log, "vote for n3 in 6")
+    assert isinstance(vote, Said)
+    assert vote.granted is not None
+    assert (vote.role, vote.granted.epoch, vote.granted.leader) == ("LOOKING", 6, "n3")
+
+
+def test_what_is_complained_of_has_a_signature_without_times_and_numbers(log: Follow) -> None:
+    (complaint,) = said(log, "12:03:04 panic in line 17")
+    assert isinstance(complaint, Complaint)
+    assert (complaint.signature, complaint.line) == ("panic in line N", "12:03:04 panic in line 17")
+
+
+def test_an_epoch_with_the_prefix_0x_is_hexadecimal(tmp_path: Path) -> None:
+    hexadecimal = THING.replace(r"I lead term (?P<epoch>\d+)", "zxid (?P<epoch>0x[0-9a-f]+)00000000")
+    assert states(made(tmp_path, hexadecimal).follow("n2"), "zxid 0x1f00000000") == [("LEADING", "n2", 31, True)]
+
+
+def test_an_epoch_of_thousands_of_digits_is_unreadable(log: Follow) -> None:
+    (unreadable,) = said(log, f"I lead term {'9' * 5000}")
+    assert isinstance(unreadable, Unreadable)
+
+
+def test_a_pattern_of_several_lines_is_one_event_in_a_log() -> None:
+    """Each line once, the last one at the end; what an earlier attempt said is forgotten."""
+    pattern = Pattern("vote for me in (?P<epoch>\\d+)\nelected")
+    lines = ("elected", "vote for me in 3", "noise", "vote for me in 4", "elected", "elected")
+    assert [pattern.line(line) for line in lines] == [None, None, None, None, {"epoch": "4"}, None]
+
+
+def test_no_pattern_takes_longer_than_its_text_allows() -> None:
+    """Backtracking would take 2 ** 200000 steps."""
+    began = time.thread_time()
+    assert Pattern("(a|a)*(a*)*b").line("a" * 200_000) is None
+    assert time.thread_time() - began < 5
+
+
+# ---- answers ---------------------------------------------------------------------------------------------------------
+
+
+def answer(text: str | None, at_s: float = 1.0, took_s: float = 0.25) -> str:
+    return MARK + json.dumps({"answer": text, "at_s": at_s, "took_s": took_s})
+
+
+LEADER, FOLLOWER = '{"term": 5, "role": "leader"}', '{"leader": "n1", "term": 5}'
+
+
+@pytest.fixture
+def asked(tmp_path: Path) -> Follow:
+    return made(tmp_path, ASKED).follow("n2")
+
+
+def test_all_of_an_answer_is_of_one_instant_and_two_answers_are_never_combined(asked: Follow) -> None:
+    assert states(asked, answer(LEADER)) == [("LEADING", "n2", 5, True)]
+    assert states(asked, answer('{"role": "leader"}'), answer('{"term": 6}')) == [("LEADING", "n2", 5, None)]
+
+
+def test_an_answer_is_true_at_some_time_while_it_was_awaited(asked: Follow) -> None:
+    *_, state = said(asked, answer(LEADER, took_s=0.25))
+    assert isinstance(state, Said)
+    assert state.at.error_ns == 250_000_000
+
+
+def test_a_server_that_does_not_answer_is_accused_of_nothing(asked: Follow) -> None:
+    """A leader that was silent for one answer is not established a second time, and a follower follows whom it may."""
+    assert states(asked, answer(LEADER), answer(None), answer(LEADER)) == [
+        ("LEADING", "n2", 5, True),
+        ("LEADING", "n2", 5, None),
+        ("LEADING", "n2", 5, True),
+    ]
+    assert states(asked, answer(FOLLOWER), answer("connection refused")) == [
+        ("FOLLOWING", "n1", 5, False),
+        ("FOLLOWING", None, None, False),
+    ]
+
+
+def test_a_long_silence_is_unreadable_so_that_the_verdict_is_unknown(asked: Follow) -> None:
+    before = [answer("booting", at_s) for at_s in range(100)]
+    assert said(asked, *before) == []
+    *_, last = said(asked, answer(LEADER, 100), *(answer("what?", at_s) for at_s in range(101, 113)))
+    assert isinstance(last, Unreadable)
+    assert "no pattern matches" in last.why
+
+
+def test_lines_of_the_log_say_nothing_where_answers_do(asked: Follow) -> None:
+    assert said(asked, LEADER) == []
+
+
+# ---- the file --------------------------------------------------------------------------------------------------------
+
+
+def test_placeholders_have_the_values_of_each_host(tmp_path: Path) -> None:
+    commands = json.loads(made(tmp_path, THING).life().files("n2")["commands.json"])
+    assert commands["start"] == (
+        "thingd --me n2 --peers n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000 "
+        "--friends n1=10.0.0.1:7000,n3=10.0.0.3:7000 --join 10.0.0.1 ${HOME}"
+    )
+    assert commands["user"] == "nobody"
+
+
+def test_what_the_file_does_not_claim_is_not_judged(tmp_path: Path) -> None:
+    system = made(tmp_path, f'name = "thing"\n{THING}[claims]\nunique-leader = "always"\nconvergence = "10s"\n')
+    value = run_value("thing", 1, system, Ensemble(PLACES))
+    assert value["bounds"] == {"convergence_s": 10.0, "stepping_down_s": 15.0, "boot_s": 15.0, "detection_s": 5.0}
+    assert {"stepping-down", "votes", "stored", "epochs", "durability"} <= set(value["unjudged"])
+    assert not {"unique-leader", "convergence"} & set(value["unjudged"])
+    assert value["why"]["votes"] == "thing does not claim it"
+
+
+def test_every_mistake_is_said_at_once_with_its_line(tmp_path: Path) -> None:
+    text = """stat = "x"
+start = 3
+ports = [1, 70000]
+[says]
+leads = '(a'
+looks = '(?P<term>x)'
+votes = 'v'
+[clients]
+write = "x"
+read = "x"
+[claims]
+unique-leader = "10s"
+convergence = "soon"
+epochs = "always"
+unique = "always"
+[files]
+"../x" = "1"
+"""
+    assert refused(tmp_path, text) == [
+        "1: stat: there is no such key (did you mean start?)",
+        "2: start: needs a text, not 3",
+        "3: ports: above 0, at most 65535, not 70000",
+        "5: [says] leads: is not a pattern that RE2 reads: missing ): (a",
+        "6: [says] looks: has a group 'term'; it may have none",
+        "7: [says] votes: needs the groups leader and epoch: to whom the server gave its vote, and in which epoch",
+        "8: [clients] read_all: is missing; leave out [clients], or give write, read and read_all",
+        "12: [claims] unique-leader: needs \"always\", not '10s'",
+        "13: [claims] convergence: needs the longest time that it may take, as in \"10s\", not 'soon'",
+        "14: [claims] epochs: needs a plug-in: a file cannot say what it rests on",
+        "15: [claims] unique: there is no such promise (did you mean unique-leader?)",
+        "16: files: needs names below the working directory, not '../x'",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("", "start: is missing"),
+        ('start = "x"', "says: is missing"),
+        ('start = "x"\nsays = 3', "needs a table"),
+        ('start = "x"\nclients = 3\n[says]\nleads = "x"', "clients: needs a table"),
+        ('start = "x"\n[says]\nleads = ""', "is empty"),
+        ('start = "x"\n[says]\nleads = "(?=x)"', "RE2"),
+        ('start = "x"\nname = "a/b"\n[says]\nleads = "x"', "name: needs"),
+        ('start = "x"\n[says]\nleads = "x"\n[claims]\ndurability = "always"', "needs [clients]"),
+        ('start = "x"\n[says]\nleads = "x"\n[claims]\nconvergence = nan', "needs the longest time"),
+    ],
+)
+def test_a_file_that_cannot_be_used_says_why(tmp_path: Path, text: str, says: str) -> None:
+    assert says in "\n".join(refused(tmp_path, text))
+
+
+def checked(capsys: pytest.CaptureFixture[str], folder: Path, text: str, log: str) -> tuple[int, list[str]]:
+    """The exit code and the output of `onethrone system check`."""
+    (folder / "thing.toml").write_text(text)
+    (folder / "it.log").write_text(log)
+    with pytest.raises(SystemExit) as ended:
+        main(["system", "check", str(folder / "thing.toml"), "--log", str(folder / "it.log"), "--server", "2"])
+    return int(str(ended.value.code)), capsys.readouterr().out.splitlines()
+
+
+def test_the_check_of_a_file_says_which_lines_became_what(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    log = "election begins\nnoise\nvote for n3 in 6\nn1 leads term 7\nI lead term 8\npanic in line 7\n"
+    code, lines = checked(capsys, tmp_path, THING + '[claims]\nconvergence = "10s"\n', log)
+    assert code == 0
+    assert lines[0] == "judged: convergence (within 10 s)"
+    assert lines[2:] == [
+        "line 1: has no leader",
+        "    election begins",
+        "line 3: has no leader, votes for n3 in epoch 6",
+        "    vote for n3 in 6",
+        "line 4: follows n1 in epoch 7",
+        "    n1 leads term 7",
+        "line 5: leads epoch 8",
+        "    I lead term 8",
+        "line 6: complains: panic in line N",
+        "    panic in line 7",
+        "never matched: [says] follows: somebody leads",
+    ]
+
+
+def test_a_log_without_a_leader_is_said_to_have_none(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    code, lines = checked(capsys, tmp_path, THING, "noise\n")
+    assert (code, lines[-1]) == (2, "no line shows a leader")
+
+
+def test_a_recorded_answer_is_understood_as_a_whole(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    code, lines = checked(capsys, tmp_path, ASKED, '{\n"term": 5,\n"role": "leader"\n}')
+    assert (code, lines[2]) == (0, "line 1: leads epoch 5")
+
+
+def test_a_server_is_started_here_to_try_every_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    connect = socket.create_connection
+
+    def connected(place: tuple[str, int], deadline_s: float) -> socket.socket | None:
+        with contextlib.suppress(ConnectionRefusedError):  # Python may take longer to start than the server is given
+            return connect(place, deadline_s)
+        return None
+
+    monkeypatch.setattr(socket, "create_connection", lambda *to: until(lambda: connected(*to), "it listens", 60))
+    monkeypatch.setattr("onethrone.harness.systems.described.here.CLIENT_S", 60.0)
+    (tmp_path / "thing.toml").write_text(
+        """
+start = "echo I lead term 3; touch said; sleep 1000"
+[clients]
+write = "until test -e said; do sleep 0.02; done; touch v{value}"
+read = "ls v{value} | tr -d v"
+read_all = "ls no-such-folder"
+[says]
+leads = 'lead term (?P<epoch>\\d+)'
+"""
+    )
+    described, log, said = started(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
+    assert [understood.words for understood in Trial(described, "n1").read(log)] == ["leads epoch 3"]
+    assert said[:2] == ["[clients] write: wrote 1", "[clients] read: found 1"]
+    assert said[2].startswith("[clients] read_all: failed: ls: ")
+
+
+def test_a_server_that_does_not_start_is_said_to_have_ended(tmp_path: Path) -> None:
+    (tmp_path / "thing.toml").write_text('start = "no-such-thing"\nsays.leads = "x"\n')
+    _, log, (said,) = started(read(tmp_path / "thing.toml"), 30.0)
+    assert said.endswith("with exit code 127")
+    assert "no-such-thing" in log
+
+
+def test_a_plan_names_the_file_relative_to_itself(tmp_path: Path) -> None:
+    (tmp_path / "thing.toml").write_text(THING)
+    (tmp_path / "plan.toml").write_text('system = "thing.toml"\nhosts.make = "lab:3"\n')
+    plan = load(tmp_path / "plan.toml")
+    assert plan.system == str(tmp_path / "thing.toml")
+    assert f'system = "{plan.system}"' in plan.to_toml()
+
+
+def test_the_command_line_takes_any_path(tmp_path: Path) -> None:
+    path = tmp_path / "me@here,n3=x/thing.toml"
+    path.parent.mkdir()
+    path.write_text(THING)
+    assert systems.given(Plan(), str(path)).system == str(path)
+
+
+def test_a_plan_takes_the_file_along(tmp_path: Path) -> None:
+    (tmp_path / "thing.toml").write_text(THING)
+    (tmp_path / "run").mkdir()
+    save(Plan(system=str(tmp_path / "thing.toml")), tmp_path / "run/plan.toml")
+    (tmp_path / "thing.toml").unlink()
+    assert load(tmp_path / "run/plan.toml").system == str(tmp_path / "run/thing.toml")
+
+
+def test_the_plan_of_a_campaign_names_the_file_relative_to_itself(tmp_path: Path) -> None:
+    (tmp_path / "thing.toml").write_text(THING)
+    (tmp_path / "night.toml").write_text('[[settings]]\nname = "a"\nsystem = "thing.toml"\n')
+    (settings,) = toml.read(tmp_path / "night.toml")["settings"]
+    assert settings["system"] == str(tmp_path / "thing.toml")

@@ -1,0 +1,63 @@
+"""Real etcd on hosts, under faults, and judged: nothing that it does rightly is held against it."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import Op, read
+
+PLAN = """
+name = "etcd"
+seed = 5
+hosts.make = "lab:3"
+system.etcd = { heartbeat_ms = 50, election_ms = 500 }
+time.limit_s = 40
+"""
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
+
+
+@pytest.fixture(scope="module")
+def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+    """A run of 40 s, and what `--json` says of it."""
+    folder = tmp_path_factory.mktemp("etcd")
+    (folder / "plan.toml").write_text(PLAN)
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--json", "--quiet"]
+    words = ["--plan", str(folder / "plan.toml"), "--results", str(folder / "results")]
+    ended = subprocess.run([*command, *words], capture_output=True, text=True, timeout=400, check=False)
+    assert ended.returncode in (0, 2), ended.stderr + ended.stdout
+    found: dict[str, Any] = json.loads(ended.stdout)
+    return found
+
+
+@pytest.fixture(scope="module")
+def ops(judged: dict[str, Any]) -> list[Op]:
+    return list(read(Path(judged["run"])))
+
+
+def test_etcd_is_not_accused(judged: dict[str, Any]) -> None:
+    """A run on a busy machine may be unknown, but then for that reason alone."""
+    assert judged["valid"] is True or all("the processor" in reason for reason in judged["reasons"]), judged["reasons"]
+
+
+def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
+    assert sum(judged["counts"]["faults_verified"].values()) >= 6
+    assert len({op.value["epoch"] for op in ops if op.f == "state" and op.value["established"]}) >= 2
+    assert len([op for op in ops if isinstance(op.process, int) and op.f == "create" and op.type == "ok"]) >= 20
+    assert not [op for op in ops if op.f == "unreadable"]
+
+
+def test_its_status_was_asked_and_names_servers_of_the_run(ops: list[Op]) -> None:
+    answers = [op.value for op in ops if op.f == "status"]
+    assert {"LEADING", "FOLLOWING"} <= {answer["role"] for answer in answers}
+    assert all(("leader" in answer) == (answer["role"] != "LOOKING") for answer in answers)
+
+
+def test_all_servers_have_what_was_acknowledged(ops: list[Op]) -> None:
+    assert {op.server for op in ops if (op.f, op.type) == ("read-all", "ok")} == {"n1", "n2", "n3"}

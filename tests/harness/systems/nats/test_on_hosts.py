@@ -1,0 +1,45 @@
+"""Real NATS on hosts: a release that forgets its votes is found out, and the next one is not accused of anything."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import read
+from tests.findings.__main__ import HERE
+from tests.support.lab_runs import onethrone
+
+STREAMS = 8
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+
+
+def judged(version: str, results: Path) -> dict[str, Any]:
+    """A run in which leaders are asked to step down, and what `results.json` says of it."""
+    words = ["--hosts", "lab:3", "--system", f"nats@{version}", "--set", f"streams={STREAMS}"]
+    ended = onethrone("run", *words, "--schedule", HERE / "nats-votes.json", "--results", results, "--json")
+    assert ended.returncode in (0, 1, 2), ended.stderr + ended.stdout
+    verdict: dict[str, Any] = json.loads((results / "latest" / "results.json").read_text())
+    return verdict
+
+
+def test_a_release_that_forgets_votes_is_found_out(tmp_path: Path) -> None:
+    verdict = judged("2.12.3", tmp_path)
+    assert verdict["valid"] is False
+    broken = [name for name, result in verdict["results"].items() if result["judged"] and result["valid"] is False]
+    assert broken == ["votes", "stored"]
+    assert "to nobody" in verdict["summary"]
+
+
+def test_the_next_release_is_accused_of_nothing(tmp_path: Path) -> None:
+    verdict = judged("2.12.4", tmp_path)
+    assert verdict["valid"] is True or all("the processor" in why for why in verdict["reasons"]), verdict["reasons"]
+    assert len(verdict["groups"]) == STREAMS + 1
+    ops = list(read(tmp_path / "latest"))
+    assert not [op for op in ops if op.f == "unreadable"]
+    assert verdict["results"]["votes"]["stats"]["votes"] > STREAMS
+    assert verdict["results"]["durability"]["stats"]["acknowledged"] >= 20
+    assert {op.server for op in ops if (op.f, op.type) == ("read-all", "ok")} == {"n1", "n2", "n3"}

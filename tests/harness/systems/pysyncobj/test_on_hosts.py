@@ -1,0 +1,61 @@
+"""A real run of pysyncobj: its votes and its disks are judged, and nothing that it does rightly is held against it."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import Op, read
+
+PLAN = """
+name = "pysyncobj"
+seed = 7
+hosts.make = "lab:3"
+nemesis.kinds = ["kill", "pause", "partition", "cold-start"]
+system.pysyncobj = { version = "0.3.17", raft_max_timeout_s = 0.9, connection_retry_s = 0.5 }
+time.limit_s = 30
+"""
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
+
+
+@pytest.fixture(scope="module")
+def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+    """A run of 30 s, and its `results.json`."""
+    folder = tmp_path_factory.mktemp("pysyncobj")
+    (folder / "plan.toml").write_text(PLAN)
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--quiet"]
+    words = ["--plan", str(folder / "plan.toml"), "--results", str(folder / "results")]
+    ended = subprocess.run([*command, *words], capture_output=True, text=True, timeout=400, check=False)
+    assert ended.returncode in (0, 2), ended.stderr + ended.stdout
+    found: dict[str, Any] = json.loads((folder / "results" / "latest" / "results.json").read_text())
+    return found | {"folder": folder / "results" / "latest"}
+
+
+@pytest.fixture(scope="module")
+def ops(judged: dict[str, Any]) -> list[Op]:
+    return list(read(Path(judged["folder"])))
+
+
+def test_pysyncobj_is_not_accused(judged: dict[str, Any]) -> None:
+    """A run on a busy machine may be unknown, but then for that reason alone."""
+    assert judged["valid"] is True or all("the processor" in reason for reason in judged["reasons"]), judged["reasons"]
+
+
+def test_its_votes_its_disks_and_its_values_were_judged(judged: dict[str, Any]) -> None:
+    results = judged["results"]
+    held = {name for name, result in results.items() if result["judged"] and result["valid"] is True}
+    assert {"unique-leader", "epochs", "votes", "stored", "durability"} <= held
+    assert results["votes"]["stats"]["votes"] >= 3
+    assert results["stored"]["stats"]["disks_compared"] >= 3
+    assert results["durability"]["stats"]["acknowledged"] >= 20
+
+
+def test_every_line_was_read_and_every_server_answered(ops: list[Op]) -> None:
+    assert not [op for op in ops if op.f == "unreadable"]
+    assert {op.server for op in ops if (op.f, op.type) == ("read-all", "ok")} == {"n1", "n2", "n3"}

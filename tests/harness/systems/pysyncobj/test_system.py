@@ -1,0 +1,166 @@
+"""What our server on pysyncobj reports, what is read of its disk, and the releases that run under it."""
+
+from __future__ import annotations
+
+import json
+import pickle
+import socket
+import subprocess
+import sys
+import time
+import zipfile
+from collections.abc import Iterator
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness import UsageError
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.systems import pypi
+from onethrone.harness.systems.base import Complaint, GrantedEpoch, ProcessStarted, Said, Statement, Stored, Unreadable
+from onethrone.harness.systems.pysyncobj import journal_meta, release
+from onethrone.harness.systems.pysyncobj.events import PySyncObjEvents
+from onethrone.harness.systems.pysyncobj.system import PySyncObjSettings
+from onethrone.harness.workloads.json_lines import JsonLinesClients
+from tests.support.addresses import network
+
+N1, N2 = "10.0.0.1:4321", "10.0.0.2:4321"
+
+
+def read(*events: dict[str, object] | str) -> list[Statement]:
+    log = PySyncObjEvents()
+    lines = [event if isinstance(event, str) else json.dumps({"at": 5, **event}) for event in events]
+    return [statement for line in lines for statement in log.read(line)]
+
+
+def state(role: int, term: int, leader: str | None, vote: list[object] | None = None) -> Said:
+    (said,) = read({"role": role, "term": term, "leader": leader, "vote": vote})
+    assert isinstance(said, Said)
+    return said
+
+
+def test_only_a_leader_is_established_in_its_term() -> None:
+    leads = state(2, 7, N1)
+    assert (leads.role, leads.leader, leads.epoch, leads.established) == ("LEADING", N1, 7, True)
+    follows = state(0, 7, N1)
+    assert (follows.role, follows.leader, follows.epoch, follows.established) == ("FOLLOWING", N1, 7, False)
+
+
+def test_a_server_without_a_leader_follows_nobody_whether_it_campaigns_or_not() -> None:
+    for said in (state(0, 7, None), state(1, 8, None)):
+        assert (said.role, said.leader, said.epoch, said.established) == ("LOOKING", None, None, False)
+    assert state(1, 8, None).more == {"accepted_epoch": 8}
+
+
+def test_the_vote_is_that_of_the_term_in_which_it_was_sent() -> None:
+    assert state(0, 9, N2, [8, N1]).granted == GrantedEpoch(8, N1)
+    assert state(0, 9, N2).granted is None, "a server that sent no vote yet says nothing of one"
+
+
+def test_starts_and_errors_are_told_apart_from_lines_that_are_damaged() -> None:
+    started, error, cut, wrong = read(
+        {"started": 411}, {"error": "a step failed: 7 of 9"}, '{"at": 5, "ro', {"role": 3, "term": 1}
+    )
+    assert isinstance(started, ProcessStarted)
+    assert isinstance(error, Complaint)
+    assert error.signature == "a step failed: N of N"
+    assert isinstance(cut, Unreadable)
+    assert isinstance(wrong, Unreadable)
+
+
+def test_the_disk_holds_the_term_and_the_vote_since_0_3_16() -> None:
+    def stored(meta: dict[str, object]) -> list[Stored]:
+        return list(journal_meta.read({journal_meta.PATH: pickle.dumps(meta, 2)}))
+
+    new = {"raftCommitIndex": 300, "currentTerm": 70_000, "votedForNodeId": N2}
+    assert stored(new) == [Stored(70_000, granted=GrantedEpoch(70_000, N2))]
+    assert stored({"currentTerm": 3, "votedForNodeId": None}) == [Stored(3, granted=GrantedEpoch(3, None))]
+    assert stored({"raftCommitIndex": 300}) == []
+    assert list(journal_meta.read({})) == []
+
+
+def test_what_a_host_left_on_its_disk_is_never_unpickled() -> None:
+    class Trap:
+        def __reduce__(self) -> tuple[object, tuple[str]]:
+            return pytest.fail, ("it was unpickled",)
+
+    hostile = pickle.dumps({"currentTerm": 3, "votedForNodeId": Trap()}, 2)
+    assert all(stored.accepted_epoch == 3 for stored in journal_meta.read({journal_meta.PATH: hostile}))
+    with pytest.raises(ValueError):
+        list(journal_meta.read({journal_meta.PATH: b"\xff\xff"}))
+
+
+def test_hosts_get_the_library_of_the_release_and_our_server_in_one_archive() -> None:
+    with zipfile.ZipFile(BytesIO(release.server("0.3.14"))) as archive:
+        assert archive.read("pysyncobj/version.py") == b"VERSION = '0.3.14'\n"
+        assert archive.read("__main__.py") == release.SERVER.read_bytes()
+
+
+def test_an_archive_with_another_hash_than_the_pinned_one_is_refused() -> None:
+    with pytest.raises(UsageError, match=r"not the pysyncobj 0\.3\.14 that we know"):
+        pypi.fetch(release.PROJECT, "0.3.14", {"0.3.14": "0" * 64})
+
+
+def test_releases_are_listed_from_the_oldest() -> None:
+    known = pypi.releases(release.PROJECT)
+    assert [version for version in known if version in release.PINNED] == list(release.PINNED)
+
+
+@pytest.mark.parametrize(
+    ("settings", "says"),
+    [
+        (PySyncObjSettings(raft_min_timeout_s=2), "raft_min_timeout_s"),
+        (PySyncObjSettings(client_port=4321), "client_port is the same as peer_port"),
+    ],
+)
+def test_settings_with_which_no_server_would_start_are_refused(settings: PySyncObjSettings, says: str) -> None:
+    plan = Plan(system="pysyncobj", system_settings=settings, hosts=HostsPlan(make="lab:3"))
+    assert any(says in str(problem) for problem in checks.problems(plan))
+
+
+def test_a_version_that_is_none_is_refused() -> None:
+    with pytest.raises(UsageError, match="'latest' is not a version"):
+        release.sha256("latest")
+
+
+@pytest.fixture
+def client_port() -> Iterator[int]:
+    """A port of 127.0.0.1 at which a server may listen, and which the kernel gives to nobody else meanwhile."""
+    with socket.socket() as held:
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        held.bind(("127.0.0.1", 0))
+        yield held.getsockname()[1]
+
+
+@pytest.mark.parametrize(("python", "version"), [(sys.executable, "0.3.11"), ("pypy3", "0.3.17")])  # Python 3.9
+def test_a_server_alone_keeps_what_it_acknowledged_when_it_is_killed(
+    tmp_path: Path, client_port: int, python: str, version: str
+) -> None:
+    (tmp_path / "server.pyz").write_bytes(release.server(version))
+    config = {"name": f"{network()}.1:4321", "peers": [], "client_port": client_port, "options": {}}
+    (tmp_path / "server.json").write_text(json.dumps(config))
+
+    def connect(port: int) -> socket.socket:
+        deadline = time.monotonic() + 30
+        while True:
+            try:
+                return socket.create_connection(("127.0.0.1", port), 5)
+            except ConnectionRefusedError:
+                assert time.monotonic() < deadline
+                time.sleep(0.05)
+
+    for value in (1, 2):
+        with subprocess.Popen([python, "server.pyz", "server.json"], cwd=tmp_path) as server:
+            try:
+                client = JsonLinesClients(client_port).connect(connect, 30)
+                client.write(value)
+                assert sorted(client.read_all(30)) == list(range(1, value + 1))
+            finally:
+                server.kill()
+    log = PySyncObjEvents()
+    said = [one for line in (tmp_path / "events.jsonl").read_text().splitlines() for one in log.read(line)]
+    assert sum(isinstance(one, ProcessStarted) for one in said) == 2
+    terms = [one.epoch for one in said if isinstance(one, Said) and one.established]
+    assert terms == ([1, 2] if version == "0.3.17" else [1, 1]), "up to 0.3.15 the library forgets its term"

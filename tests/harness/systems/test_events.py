@@ -1,0 +1,96 @@
+"""The events that faults wait for, in what real servers write: each is found once for each time that it happened."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+
+import pytest
+
+from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.run import simulate
+from onethrone.harness.systems import registry
+from onethrone.harness.systems.base import Ensemble, EventLines, events_of
+from onethrone.nemesis.faults import Fault
+from onethrone.nemesis.schedule import Schedule
+from tests.support.paths import ROOT
+
+NAMES = (
+    "looking", "elected", "epoch accepted", "vote granted", "established", "synchronizing", "NEWLEADER acknowledged",
+    "serving",
+)  # fmt: skip
+
+PEER = "[QuorumPeer[myid=1](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):"
+LOGGED = f"""\
+{PEER}QuorumPeer] - LOOKING
+[WorkerReceiver[myid=1]:FastLeaderElection] - Notification: my state:LOOKING; n.sid:1, n.state:LOOKING
+{PEER}QuorumPeer] - Peer state changed: following
+{PEER}QuorumPeer] - FOLLOWING
+{PEER}Learner] - FOLLOWING - LEADER ELECTION TOOK - 999 MS
+{PEER}QuorumPeer] - Peer state changed: following - discovery
+{PEER}Learner] - i UNKNOWN17 100000000 null
+{PEER}QuorumPeer] - Peer state changed: following - synchronization
+{PEER}Learner] - i DIFF 0 null
+{PEER}QuorumPeer] - Peer state changed: following - synchronization - diff
+{PEER}Learner] - i NEWLEADER 100000000 null
+{PEER}QuorumPeer] - Peer state changed: following - synchronization
+{PEER}Learner] - i UPTODATE ffffffffffffffff null
+{PEER}QuorumPeer] - Peer state changed: following - broadcast
+{PEER}QuorumPeer] - Peer state changed: looking
+{PEER}QuorumPeer] - LOOKING
+{PEER}QuorumPeer] - Peer state changed: leading
+{PEER}QuorumPeer] - LEADING
+{PEER}Leader] - LEADING - LEADER ELECTION TOOK - 462 MS
+{PEER}QuorumPeer] - Peer state changed: leading - discovery
+{PEER}QuorumPeer] - Peer state changed: leading - synchronization
+{PEER}QuorumPeer] - Peer state changed: leading - broadcast
+""".splitlines()
+"""Of a server of 3.8.0, which follows and then leads."""
+
+
+def found(event: EventLines, lines: Iterable[str]) -> list[int]:
+    """The numbers of the lines with which the event came."""
+    step, numbers = 0, []
+    for number, line in enumerate(lines):
+        if all(text in line for text in event[step]):
+            step = (step + 1) % len(event)
+            numbers += [number] if step == 0 else []
+    return numbers
+
+
+def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> None:
+    events = events_of(registry.make("zookeeper", None, Ensemble({})))
+    assert {name: found(event, LOGGED) for name, event in events.items()} == {
+        "looking": [0, 15],
+        "elected": [17],
+        "epoch accepted": [7],
+        "vote granted": [7],
+        "established": [20],
+        "synchronizing": [9],
+        "NEWLEADER acknowledged": [11],
+        "serving": [13, 21],
+    }
+
+
+def test_each_event_is_in_what_our_own_server_reports() -> None:
+    kill = Fault("f1", "kill", 2.0, 1.0, "leader")
+    run = simulate(1, schedule=Schedule(1, 3, 14.0, 1.0, 5.0, 9.0, (kill,)), knobs=Knobs())
+    reports = [op.value for op in run.ops if op.f == "state"]
+    lines = [json.dumps({"f": "state", "value": value}, separators=(",", ":")) for value in reports]
+    events = events_of(registry.make("onethrone", None, Ensemble({})))
+
+    def reasons(name: str) -> set[str]:
+        return {reports[number]["reason"].split(" ")[0] for number in found(events[name], lines)}
+
+    assert len(found(events["elected"], lines)) == len(found(events["established"], lines)) == 2
+    assert len(found(events["serving"], lines)) == 2 * 3, "and one that comes back late, or was down"
+    assert reasons("epoch accepted") == reasons("vote granted") == {"accepted"}
+    assert reasons("NEWLEADER acknowledged") == {"synchronised"}
+    assert len(found(events["looking"], lines)) >= 5
+
+
+@pytest.mark.parametrize("system", ["onethrone", "zookeeper"])
+def test_the_page_on_triggers_lists_the_events_of_every_system(system: str) -> None:
+    page = (ROOT / "docs" / "triggers.md").read_text()
+    assert tuple(events_of(registry.make(system, None, Ensemble({})))) == NAMES
+    assert all(f"`{name}`" in page for name in NAMES)

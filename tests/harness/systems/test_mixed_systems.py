@@ -1,0 +1,249 @@
+"""Servers of several systems in one ensemble: who can share one, who answers for whom, and what is said of it."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker import systems as named
+from onethrone.checker.verdict import check
+from onethrone.harness import UsageError
+from onethrone.harness.cli import systems as option
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.plan import checks
+from onethrone.harness.plan.file import load
+from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
+from onethrone.harness.results.run_op import run_value
+from onethrone.harness.systems import mixed, registry
+from onethrone.harness.systems.base import Claim, Ensemble, Place, Profile, ServerPort, events_of
+from onethrone.harness.systems.onethrone import Onethrone
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
+from onethrone.harness.systems.zookeeper.system import ZooKeeper
+from tests.support.paths import HISTORIES
+
+THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in (1, 2, 3)})
+
+
+class Other(Onethrone):
+    """A plug-in of somebody else's that joins ensembles of ZooKeeper's kind."""
+
+    changes: dict[str, Any] = {}  # noqa: RUF012 - each test sets its own
+
+    def profile(self) -> Profile:
+        return replace(super().profile(), name="other", title="", **self.changes)
+
+
+OTHER = f"{__name__}:Other"
+
+
+def test_each_host_is_answered_for_by_its_own_system() -> None:
+    settings = ZooKeeperSettings(tick_ms=300)
+    system = mixed.make("zookeeper", {"n2": "onethrone"}, settings, THREE)
+    alone = {name: registry.make(name, settings, THREE) for name in ("zookeeper", "onethrone")}
+    for host, name in (("n1", "zookeeper"), ("n2", "onethrone"), ("n3", "zookeeper")):
+        own = alone[name]
+        assert system.life().files(host) == own.life().files(host)
+        assert system.life().command(host) == own.life().command(host)
+        assert system.life().logs(host) == own.life().logs(host)
+        assert system.cannot(host) == own.cannot(host)
+        assert type(system.follow(host)) is type(own.follow(host))
+        assert system.identity(host) == own.identity(host)
+    profile = system.profile()
+    assert profile.name == "onethrone-zookeeper"
+    assert not profile.simulated
+    assert profile.systems == {"n1": "ZooKeeper 3.8.0", "n2": "Onethrone", "n3": "ZooKeeper 3.8.0"}
+    assert profile.settings["tick_ms"] == 300
+    assert system.clients() is not None
+
+
+def test_a_mix_has_the_events_that_all_have_and_each_host_its_own_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Other, "events", lambda self: {"elected": (("I won",),), "bored": (("yawn",),)})
+    system = mixed.make("zookeeper", {"n2": OTHER}, None, THREE)
+    assert list(events_of(system)) == ["elected"]
+    assert events_of(system, "n1") == {"elected": (("QuorumPeer] - LEADING",),)}
+    assert events_of(system, "n2") == {"elected": (("I won",),)}
+
+
+def test_where_one_system_is_left_it_is_that_system_itself() -> None:
+    everywhere = dict.fromkeys(THREE.places, "zookeeper")
+    assert isinstance(mixed.make("onethrone", everywhere, None, THREE), ZooKeeper)
+    assert isinstance(mixed.make("onethrone", {}, None, THREE), Onethrone)
+    assert system_name(Plan(hosts=HostsPlan(make="lab:3", systems=everywhere))) == "zookeeper"
+
+
+def test_the_weakest_claim_counts_with_the_longest_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+    claims = (
+        Claim("convergence", "within", 2.0, "short"),
+        Claim("stepping-down", "reported", 90.0, "long", why="it never does"),
+    )
+    monkeypatch.setattr(Other, "changes", {"claims": claims, "detect_s": 7.0, "observers": False})
+    profile = mixed.make("zookeeper", {"n1": OTHER}, None, THREE).profile()
+    found = {claim.promise: claim for claim in profile.claims}
+    ours = {claim.promise: claim for claim in ZooKeeperSettings().bounds()}
+    assert found["convergence"] == ours["convergence"], "9 s are weaker than 2 s"
+    assert found["stepping-down"] == claims[1]
+    assert found["evidence"].kind == "reported", "what one system is silent about is judged, unless another reports it"
+    assert (profile.detect_s, profile.observers, profile.groups) == (7.0, False, True)
+
+
+def test_a_system_that_only_reports_takes_the_longest_bound_of_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    claims = (Claim("convergence", "reported", 2.0, "short", why="it cannot know"), Claim("stepping-down"))
+    monkeypatch.setattr(Other, "changes", {"claims": claims})
+    found = {c.promise: c for c in mixed.make("zookeeper", {"n1": OTHER}, None, THREE).profile().claims}
+    longest = ZooKeeperSettings().bounds()[0]
+    assert found["convergence"] == replace(longest, kind="reported", why="it cannot know")
+
+
+@pytest.mark.parametrize(
+    ("changes", "says"),
+    [
+        ({"protocol": ""}, "zookeeper and other cannot share an ensemble: other can only be tested alone"),
+        ({"protocol": "Raft"}, "zookeeper and other cannot share an ensemble: they speak different protocols"),
+        ({"ports": (ServerPort(1),)}, "zookeeper and other cannot share an ensemble: they listen on different ports"),
+        ({"settings": {"tick_ms": 1}}, "zookeeper and other cannot share an ensemble: they have different settings"),
+    ],
+)
+def test_systems_that_cannot_share_an_ensemble_are_refused_in_one_sentence(
+    monkeypatch: pytest.MonkeyPatch, changes: dict[str, Any], says: str
+) -> None:
+    monkeypatch.setattr(Other, "changes", changes)
+    with pytest.raises(UsageError) as caught:
+        mixed.make("zookeeper", {"n3": OTHER}, None, THREE)
+    assert str(caught.value) == says
+
+
+def test_a_planted_bug_is_in_the_servers_that_can_have_it_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Other, "changes", {"bugs": ()})
+    planted = replace(THREE, bug="half-quorum")
+    system = mixed.make("onethrone", {"n1": OTHER}, None, planted)
+    assert "half-quorum" in system.profile().bugs
+    assert "half-quorum" in system.life().command("n2").argv
+    assert "half-quorum" not in system.life().command("n1").argv
+
+
+def test_the_first_op_names_the_system_of_each_host_only_where_there_are_several() -> None:
+    def ensemble(by_host: dict[str, str]) -> dict[str, Any]:
+        found: dict[str, Any] = run_value("x", 1, mixed.make("zookeeper", by_host, None, THREE), THREE)["ensemble"]
+        return found
+
+    assert [server["system"] for server in ensemble({"n2": "onethrone"}).values()] == [
+        "ZooKeeper 3.8.0", "Onethrone", "ZooKeeper 3.8.0",
+    ]  # fmt: skip
+    assert not any("system" in server for server in ensemble({}).values())
+
+
+# ---- plans and the command line --------------------------------------------------------------------------------------
+
+
+def plan_of(tmp_path: Path, text: str) -> Plan:
+    file = tmp_path / "plan.toml"
+    file.write_text(text, encoding="utf-8")
+    return load(file)
+
+
+def test_a_plan_names_the_mix_and_gives_it_back(tmp_path: Path) -> None:
+    text = "[system.zookeeper]\ntick_ms = 300\n[hosts]\nmake = 'lab:3'\nsystems = { n2 = 'onethrone' }\n"
+    plan = plan_of(tmp_path, text)
+    assert checks.problems(plan) == []
+    assert system_of(plan).profile().name == system_name(plan) == "onethrone-zookeeper"
+    assert plan_of(tmp_path, plan.to_toml()) == plan
+
+
+@pytest.mark.parametrize(
+    ("systems", "says"),
+    [
+        ("{ n4 = 'zookeeper' }", "n4 is not one of the hosts"),
+        ("{ n1 = 'zookeper' }", "there is no 'zookeper' (there are: "),
+        ("{ n1 = 'tests.toys.claimant:Claimant' }", "claimant can only be tested alone"),
+        ("'zookeeper'", "needs a table of texts, not the text 'zookeeper'"),
+    ],
+)
+def test_a_mix_that_cannot_be_is_refused_with_its_line(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], systems: str, says: str
+) -> None:
+    file = tmp_path / "plan.toml"
+    file.write_text(f"[hosts]\nmake = 'lab:3'\nsystems = {systems}\n", encoding="utf-8")
+    with pytest.raises(SystemExit) as ended:
+        main(["run", "--plan", str(file), "--results", str(tmp_path / "results")])
+    said = capsys.readouterr().err.splitlines()
+    assert ended.value.code == 254
+    assert len(said) == 1, said
+    assert f"{file}:3: [hosts] systems: " in said[0]
+    assert says in said[0]
+
+
+@pytest.mark.parametrize(
+    ("words", "system", "by_host"),
+    [
+        ("zookeeper", "zookeeper", {}),
+        ("n1=zookeeper, n2=onethrone", "onethrone", {"n1": "zookeeper", "n2": "onethrone", "n3": "zookeeper"}),
+        ("n3=onethrone", "onethrone", {"n3": "onethrone"}),
+        ("zookeeper,n3=onethrone", "zookeeper", {"n3": "onethrone"}),
+        ("n1=tests.toys.claimant:Claimant,zookeeper", "zookeeper", {"n1": "tests.toys.claimant:Claimant"}),
+    ],
+)
+def test_the_option_changes_the_systems_that_it_names(words: str, system: str, by_host: dict[str, str]) -> None:
+    plan = Plan(system_settings=ZooKeeperSettings(tick_ms=300), hosts=HostsPlan(systems={"n3": "zookeeper"}))
+    found = option.given(plan, words)
+    assert (found.system, found.hosts.systems) == (system, by_host)
+    assert isinstance(found.system_settings, ZooKeeperSettings)
+    assert found.system_settings.tick_ms == 300, "both have this setting"
+
+
+@pytest.mark.parametrize(
+    ("words", "says"),
+    [
+        ("zookeper", "there is no 'zookeper'"),
+        ("n1=zookeper", "there is no 'zookeper'"),
+        ("n1=", "'n1=' names no system in 'n1='"),
+        ("=zookeeper", "names no system in '=zookeeper'"),
+        ("n1=zookeeper,", "names no system in ''"),
+        ("zookeeper,onethrone", "gives all hosts two systems: give one system, or some hosts another one, as in "),
+        ("n1=zookeeper,n1=onethrone", "gives n1 two systems"),
+    ],
+)
+def test_an_option_that_makes_no_sense_is_refused(words: str, says: str) -> None:
+    with pytest.raises(UsageError) as caught:
+        option.given(Plan(), words)
+    assert str(caught.value).startswith("--system: ")
+    assert says in str(caught.value)
+
+
+def test_the_names_of_systems_are_completed_behind_a_host() -> None:
+    assert option.complete(None, None, "zoo") == ["zookeeper"]  # type: ignore[arg-type]
+    assert option.complete(None, None, "n1=zookeeper,n2=one") == ["n1=zookeeper,n2=onethrone"]  # type: ignore[arg-type]
+
+
+# ---- verdicts --------------------------------------------------------------------------------------------------------
+
+
+def test_a_violation_says_of_which_system_the_servers_are(tmp_path: Path) -> None:
+    lines = (HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").read_text(encoding="utf-8").splitlines()
+    run = json.loads(lines[0])
+    for host, server in run["value"]["ensemble"].items():
+        server["system"] = "ZooKeeper 3.8.0" if host == "n1" else "Onethrone"
+    history = tmp_path / "history.jsonl"
+    history.write_text("\n".join([json.dumps(run), *lines[1:]]) + "\n", encoding="utf-8")
+    verdict = check(history)
+    (violation,) = [v for v in verdict.violations if v.promise == "unique-leader"]
+    assert "(Onethrone" in violation.message
+    assert violation.message in verdict.summary
+    assert verdict.to_dict()["run"]["systems"]["n1"] == "ZooKeeper 3.8.0"
+    assert "systems" not in check(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl").run
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("n1 leads, and n1 stays", "n1 (A) leads, and n1 stays"),
+        ("leaders: n1 (op 3) and n10 (op 9)", "leaders: n1 (A, op 3) and n10 (B, op 9)"),
+        ("n1.rack and n1-b and xn1 are others; n1.", "n1.rack and n1-b and xn1 are others; n1 (A)."),
+    ],
+)
+def test_the_system_stands_behind_the_first_mention_of_a_host(text: str, says: str) -> None:
+    assert named.named(text, {"n1": "A", "n10": "B"}) == says
+    assert named.named(text, {}) == text

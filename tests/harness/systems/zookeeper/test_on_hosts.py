@@ -1,0 +1,134 @@
+"""Real ZooKeeper on hosts, tormented and judged: nothing that it does rightly is held against it.
+
+ZooKeeper 3.8.0 does lose acknowledged values, in one of about thirty such runs: its followers log asynchronously while
+they synchronize (ZOOKEEPER-4785 is one of the reports), and drawn faults may kill a leader in that moment.  So a run
+may be accused of lost values, and then a second judge, which shares no code with the checkers, has to find the same.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from onethrone.checker.history import Op, read
+from onethrone.harness.hosts.provision.lab import Lab
+from onethrone.harness.systems.zookeeper.release import DEBIAN
+from onethrone.harness.systems.zookeeper.txn_log import transactions
+from tests.checker.referee import judge
+from tests.checker.referee_case import INVALID
+from tests.support.injectors import STALL
+
+COMMAND = [
+    sys.executable,
+    "-c",
+    "from onethrone.harness.cli import main; main()",
+    "run",
+    "--system",
+    "zookeeper",
+    "--json",
+]
+"""It is Debian's ZooKeeper, given as the jars of a release."""
+PROCESSOR = "the processor"
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(700)]  # at a load of 36 the minute took five
+
+
+def stall(lab: Lab, host: str) -> None:
+    """Nothing of the host's injector runs for a while: it measures what a starved host would."""
+    stop = f"pid=$(cat /var/lib/onethrone/*/injector/pid) && {STALL}"
+    subprocess.run(["ssh", "-F", lab.ssh_config, host, stop], check=True, timeout=60)
+
+
+@pytest.fixture(scope="module")
+def judged(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+    """A run of 60 s, and what `--json` says of it; n2 is stalled once, before the faults begin."""
+    folder = tmp_path_factory.mktemp("zookeeper")
+    history = folder / "results" / "current" / "history.jsonl"
+    (folder / "release").mkdir()
+    for jar in DEBIAN:
+        shutil.copy(jar, folder / "release" / Path(jar).name.replace("zookeeper.", "zookeeper-3.8.0."))
+    with Lab.up(3, folder / "lab") as lab:
+        words = ["-F", str(lab.ssh_config), "--hosts", "n1,n2,n3", "--time-limit", "60", "--seed", "7"]
+        words += ["--set", f"jars={folder / 'release'}"]
+        run = subprocess.Popen(
+            [*COMMAND, *words, "--results", str(folder / "results")],
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        )  # fmt: skip
+        try:
+            until = time.monotonic() + 120
+            while not (history.exists() and b'"phase"' in history.read_bytes()):
+                assert run.poll() is None, run.communicate()
+                assert time.monotonic() < until, "not within 120 s: the servers are started"
+                time.sleep(0.05)
+            stall(lab, "n2")
+            said, progress = run.communicate(timeout=500)
+        finally:
+            run.kill()
+    assert run.returncode in (0, 1, 2), progress + said
+    found: dict[str, Any] = json.loads(said)
+    return found
+
+
+@pytest.fixture(scope="module")
+def ops(judged: dict[str, Any]) -> list[Op]:
+    return list(read(Path(judged["run"])))
+
+
+def test_real_zookeeper_is_accused_of_values_that_it_lost_and_of_nothing_else(judged: dict[str, Any]) -> None:
+    """A run on a busy machine may be unknown, but then for that reason alone."""
+    run = Path(judged["run"])
+    if judged["valid"] == "unknown":
+        assert all(PROCESSOR in reason for reason in judged["reasons"]), judged["reasons"]
+    results = json.loads((run / "results.json").read_text())["results"]
+    broken = {promise for promise, result in results.items() if result["judged"] and result["valid"] is False}
+    assert results["votes"]["judged"]
+    assert broken <= {"durability"}, judged["summary"]
+    assert ("durability" in broken) is (judge(run / "history.jsonl")["durability"] == INVALID), judged["summary"]
+
+
+def test_it_was_put_to_the_test(judged: dict[str, Any], ops: list[Op]) -> None:
+    assert sum(judged["counts"]["faults_verified"].values()) >= 12
+    assert len(judged["counts"]["faults_verified"]) >= 4
+    assert len({op.value["epoch"] for op in ops if op.f == "state" and op.value["established"]}) >= 3
+    assert {"FOLLOWING", "LEADING"} <= {op.value["role"] for op in ops if op.f == "state"}
+    written = [op for op in ops if isinstance(op.process, int) and op.f == "create" and op.type == "ok"]
+    assert len(written) >= 20
+
+
+def test_its_version_is_known_and_what_it_left_on_its_disks_was_looked_at(
+    judged: dict[str, Any], ops: list[Op]
+) -> None:
+    assert ops[0].value["settings"]["version"].startswith("3.8.0")
+    run = Path(judged["run"])
+    for host in ("n1", "n2", "n3"):
+        logs = (run / host / "data").glob("log.*")
+        assert sum(len(list(transactions(log.read_bytes()))) for log in logs) >= 20
+    assert "is not looked at" not in (run / "controller.log").read_text()
+
+
+def test_no_line_of_its_log_is_unreadable_that_no_kill_cut(ops: list[Op]) -> None:
+    killed = [op for op in ops if op.f == "stopped" and op.value["how"] == "signal"]
+    assert len([op for op in ops if op.f == "unreadable"]) <= len(killed)
+
+
+def test_a_host_that_stood_still_is_in_the_history_when_it_did_and_in_the_verdicts_notes(
+    judged: dict[str, Any], ops: list[Op]
+) -> None:
+    starved = [op for op in ops if op.process == "n2" and op.f == "starved"]
+    recovered = [op for op in ops if op.process == "n2" and op.f == "recovered"]
+    assert starved
+    assert max(op.value["longest_ns"] for op in recovered) > 400_000_000
+    for begin, end in zip(starved, recovered, strict=False):
+        assert begin.host_time is None, "dated back: it has no place among the reports of its host's clock"
+        assert begin.time_error is not None
+        lasted, off = end.value["lasted_ns"], (begin.time_error or 0) + (end.time_error or 0)
+        assert abs((end.time - begin.time) - lasted) <= off
+    notes = json.loads((Path(judged["run"]) / "results.json").read_text())["notes"]
+    assert any(note.startswith(f"n2 was starved of {PROCESSOR} for ") for note in notes)

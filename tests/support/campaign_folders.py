@@ -1,0 +1,67 @@
+"""Folders of campaigns that were never run: a journal, and what runs would have left."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from onethrone.checker.catalog import CODES
+from onethrone.harness.campaign.coverage import Coverage
+from onethrone.harness.campaign.journal import CampaignJournal, Job
+from onethrone.harness.campaign.outcome import CountedOutcome, Failure, save
+from onethrone.harness.campaign.plan import (
+    PLAN,
+    SIMULATOR,
+    CampaignPlan,
+    InSimulator,
+    OnHosts,
+)
+from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.tally import DONE
+
+PLAN_OF_ONE = CampaignPlan(hosts=OnHosts(ensembles=("lab:3",)), simulator=InSimulator(processes=0))
+
+
+def broke(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
+    """A failure of a run on n1, n2 and n3."""
+    return Failure(Signature(CODES[code].promise, code, "onethrone", bug), message, seed, 1.5)
+
+
+def night(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = PLAN_OF_ONE) -> Path:
+    """A night of one run each: with a failure, with this coverage, or (None) plainly valid.  The canary was found."""
+    folder.mkdir(parents=True)
+    (folder / PLAN).write_text(plan.to_toml(), encoding="utf-8")
+    journal = CampaignJournal(folder)
+    journal.write("session", pid=1, length_s=9)
+    _count(journal, _job(1, canary=True, bug="half-quorum"), invalid=1)
+    known: set[str] = set()
+    for number, run in enumerate(runs, 2):
+        job = _job(number)
+        coverage = run if isinstance(run, Coverage) else Coverage()
+        (folder / "runs" / job.id).mkdir(parents=True)
+        save(CountedOutcome(valid=1, coverage=coverage), folder / "runs" / job.id)
+        if isinstance(run, Failure):
+            key = run.signature.key
+            _count(journal, job, invalid=1, new=[] if key in known else [msgspec.to_builtins(run)], groups={key: 1})
+            known.add(key)
+        else:
+            _count(journal, job, valid=1)
+    journal.write("over", why=DONE)
+    journal.close()
+    return folder
+
+
+def _job(number: int, **about: Any) -> Job:
+    return Job(f"h{number:05}", "hosts", "lab:3", "plain", 3, "all", number, system="onethrone", **about)
+
+
+def _count(journal: CampaignJournal, job: Job, **runs: Any) -> None:
+    journal.write("plan", job=msgspec.to_builtins(job))
+    journal.write("count", id=job.id, runs=runs)
+
+
+def run_of(number: int, kind: str = "hosts", **about: Any) -> Job:
+    place = "lab:3" if kind == "hosts" else SIMULATOR
+    return Job(f"{kind[0]}{number:05}", kind, place, "plain", 3, "all", number, system="onethrone", **about)

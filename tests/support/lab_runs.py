@@ -1,0 +1,75 @@
+"""Running `onethrone` on a lab as a user does, and reading what the run wrote."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from onethrone.checker.history import Op, read
+from onethrone.harness.hosts.provision.lab import Lab
+from tests.support.paths import SCHEDULES
+
+ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
+
+
+def onethrone(*words: str | Path, timeout_s: float = 240) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [*ONETHRONE, *map(str, words)], capture_output=True, text=True, timeout=timeout_s, check=False
+    )
+
+
+def run_of(results: Path) -> Path:
+    return (results / "latest").resolve()
+
+
+def until(what: Callable[[], bool], deadline_s: float, why: str, every_s: float = 0.05) -> None:
+    end = time.monotonic() + deadline_s
+    while not what():
+        assert time.monotonic() < end, f"not within {deadline_s} s: {why}"
+        time.sleep(every_s)
+
+
+def faults(history: Path, kind: str) -> list[Op]:
+    return [op for op in read(history) if op.process == "nemesis" and op.type == kind and op.value["step"] == "start"]
+
+
+def on_host(lab: Lab, host: str, command: str) -> str:
+    ended = subprocess.run(
+        ["ssh", "-F", lab.ssh_config, host, command], capture_output=True, text=True, timeout=60, check=True
+    )
+    return ended.stdout
+
+
+def stopped_processes(lab: Lab, host: str) -> list[str]:
+    return [line for line in on_host(lab, host, "ps -eo stat=,args=").splitlines() if line.startswith("T")]
+
+
+def ours(lab: Lab, host: str) -> list[str]:
+    return [line for line in on_host(lab, host, "ps -eo args=").splitlines() if "onethrone" in line and ".pyz" in line]
+
+
+def in_the_middle(lab: Lab, results: Path, lease_s: float) -> subprocess.Popen[str]:
+    """A run that holds a partition and a pause, both verified, seen from outside too."""
+    controller = subprocess.Popen(
+        [*ONETHRONE, "run", "-F", str(lab.ssh_config), "--hosts", "n1,n2,n3", "--results", str(results),
+         "--schedule", str(SCHEDULES / "hold.json"), "--lease", str(lease_s)],
+        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+    )  # fmt: skip
+    history = results / "current" / "history.jsonl"
+
+    def in_force() -> bool:
+        assert controller.poll() is None, f"the run ended early: {controller.communicate()[0]}"
+        return history.exists() and len(faults(history, "ok")) == 2
+
+    try:
+        until(in_force, 120, "two faults are in force")
+        assert any("onethrone" in on_host(lab, host, "nft list tables") for host in lab.hosts)
+        assert any(stopped_processes(lab, host) for host in lab.hosts)
+    except BaseException:
+        controller.kill()
+        controller.communicate(timeout=30)
+        raise
+    return controller

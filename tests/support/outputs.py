@@ -1,0 +1,53 @@
+"""What a person sees of a result: the terminal, a report, and the table of `serve`."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from markupsafe import Markup
+
+from onethrone.harness.cli.onethrone import main
+from onethrone.harness.serve.server import serving
+from tests.support.serving import get
+
+VALID = {"valid": True, "invalid": False, "unknown": "unknown"}
+
+
+def command(capsys: pytest.CaptureFixture[str], *words: str | Path) -> tuple[object, str, str]:
+    """The exit code, standard output and standard error of `onethrone`."""
+    with pytest.raises(SystemExit) as ended:
+        main([str(word) for word in words])
+    out, err = capsys.readouterr()
+    return ended.value.code, out, err
+
+
+def texts(pattern: str, page: str) -> list[str]:
+    """What matches in a page, without its tags."""
+    return [Markup(found).striptags() for found in re.findall(pattern, page, re.S)]
+
+
+def facts(folder: Path) -> dict[str, str]:
+    """The facts in the header of a report."""
+    header = (folder / "report.html").read_text(encoding="utf-8").partition("</header>")[0]
+    return dict(zip(texts("<dt>.*?</dt>", header), texts("<dd>.*?</dd>", header), strict=True))
+
+
+def letters(text: str) -> str:
+    """What stays of a sentence where a page divides it into a headline and details, and writes a time its own way."""
+    return re.sub(r"\W", "", re.sub(r"(?<=irst at )[\d:.]+(\ss)?", "", text)).lower()
+
+
+def pages_say(folder: Path, word: str, sentence: str, served: str) -> None:
+    """The report in `results/NAME/TIME` shows this verdict, and so does `serve`, with the words `served`."""
+    page = (folder / "report.html").read_text(encoding="utf-8")
+    assert f"<title>{word} " in page
+    assert re.findall(r'<h1>\s*<svg class="mark (\w+)"', page) == [word]
+    without_meaning = re.sub("<em>.*?</em>", "", page)
+    (shown,) = texts('<span id="verdict">.*?</span>', without_meaning)
+    assert letters(shown) == letters(sentence)
+    with serving(folder.parent.parent) as server:
+        table = get(server, "/").body
+    assert texts('<td class="verdict">.*?</td>', table) == [word]
+    assert served in texts('<td class="words">.*?</td>', table)[0]
