@@ -21,7 +21,7 @@ LINE_MAX, HEAD = 1000, 400
 """Maximum number of characters in a line of an error, and how many are left at either end of a longer one."""
 
 
-def unexpected(error: BaseException) -> str:
+def describe_unexpected(error: BaseException) -> str:
     """Words for an error that nobody foresaw.  One that has none of its own says where it was raised."""
     if str(error):
         return f"{type(error).__name__}: {error}"
@@ -39,13 +39,13 @@ class UsageError(Exception):
     """
 
     def __init__(self, what: str, *, where: str = "", remedy: str = "") -> None:
-        self.what = _printable(what)
+        self.message = _printable(what)
         self.where = _printable(where)
         self.remedy = _printable(remedy)
         super().__init__(what)
 
     def __str__(self) -> str:
-        message = f"{self.where}: {self.what}" if self.where else self.what
+        message = f"{self.where}: {self.message}" if self.where else self.message
         return f"{message}\n  {self.remedy}" if self.remedy else message
 
 
@@ -61,12 +61,12 @@ class HarnessError(Exception):
     """The harness itself failed; this is no verdict on the system under test.  The command exits with 255."""
 
     def __init__(self, what: str, *, remedy: str = "") -> None:
-        self.what = _printable(what)
+        self.message = _printable(what)
         self.remedy = _printable(remedy)
         super().__init__(what)
 
     def __str__(self) -> str:
-        return f"{self.what}\n  {self.remedy}" if self.remedy else self.what
+        return f"{self.message}\n  {self.remedy}" if self.remedy else self.message
 
 
 class HostError(HarnessError):
@@ -89,7 +89,7 @@ class HostError(HarnessError):
         super().__init__(what, remedy=remedy)
 
     def __str__(self) -> str:
-        lines = [f"{self.host}: {self.what}"]
+        lines = [f"{self.host}: {self.message}"]
         if self.command:
             lines.append(f"command: {self.command}")
         if self.status is not None:

@@ -30,7 +30,7 @@ from pathlib import Path
 import msgspec
 
 from onethrone.checker.history import Op
-from onethrone.harness import unexpected
+from onethrone.harness import describe_unexpected
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.journal import SEEDS, Job, spec_in
@@ -161,7 +161,7 @@ class _Batch:
             traceback.print_exc()
             if not found.invalid:
                 found = CountedOutcome(unknown=1)
-            found.harness.append(_trouble(f"the simulator failed: {unexpected(error)}", self._job, line))
+            found.harness.append(_trouble(f"the simulator failed: {describe_unexpected(error)}", self._job, line))
         if not found.valid:
             self._runs, self.made = iter(()), 0
         return found

@@ -144,7 +144,7 @@ class Books:
         if flown.runs >= tries if not flown.found else flown.since < self.plan.canary.every * every:
             return None
         names = {setting.name: setting.system_name for setting in self.plan.settings}
-        ours = [card for card in deck(self.plan, place) if registry.simulated(names[card.setting])]
+        ours = [card for card in deck(self.plan, place) if registry.is_simulated(names[card.setting])]
         return max(ours, key=lambda card: card.servers, default=None)
 
     # ---- counting --------------------------------------------------------------------------------------------------
@@ -201,7 +201,7 @@ class Books:
         planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
         self._say(f"{group.id}  a new failure{planted}: {group.failure.signature.promise}: {group.failure.message}")
         run = group.failure.folder
-        if not run or not registry.simulated(group.failure.signature.system):
+        if not run or not registry.is_simulated(group.failure.signature.system):
             return
         for kind in follow.KINDS:
             job = Job(f"{group.id}-{kind}", kind, SIMULATOR, group=group.id, run=run)

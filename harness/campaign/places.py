@@ -52,4 +52,4 @@ def _runs(plan: CampaignPlan, ensemble: str) -> Iterator[Plan]:
 def _problems(error: UsageError | HostError) -> Sequence[str]:
     if isinstance(error, UnusableHosts):
         return error.problems
-    return (f"{error.host}: {error.what}" if isinstance(error, HostError) else error.what).splitlines()
+    return (f"{error.host}: {error.message}" if isinstance(error, HostError) else error.message).splitlines()

@@ -464,7 +464,7 @@ def _wrong_places(plan: CampaignPlan) -> list[Problem]:
         try:
             spec = spec_of(plan, ensemble)
         except UsageError as error:
-            problems.append(Problem("hosts", "ensembles", f"{error.what}. {error.remedy}".rstrip(". ")))
+            problems.append(Problem("hosts", "ensembles", f"{error.message}. {error.remedy}".rstrip(". ")))
             continue
         if not spec.provisioned:
             problems += [
@@ -500,7 +500,7 @@ def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[Probl
             places += [hosts_of(plan, ensemble, servers) for servers in setting.servers if servers <= largest]
     if SIMULATOR in setting.on and plan.simulator.processes:
         places += [HostsPlan(lab=servers) for servers in setting.servers]
-        if not registry.simulated(setting.system_name):
+        if not registry.is_simulated(setting.system_name):
             problems.append(
                 Problem(f"settings {number}", "on", f"{setting.system_name} is not simulated; give on = ['hosts']")
             )
@@ -521,7 +521,7 @@ def _too_short(plan: CampaignPlan, setting: Setting) -> list[Problem]:
         try:
             scheduling.draw(run.replace(nemesis=NemesisPlan()), system_of(run), {k.needs for k in KINDS.values()})
         except UsageError as error:
-            problems.append(Problem("time", f"limit_s, for setting {setting.name}", error.what))
+            problems.append(Problem("time", f"limit_s, for setting {setting.name}", error.message))
     if SIMULATOR in setting.on and plan.simulator.processes:
         servers = min(setting.servers)
         settings = simulated(plan, setting, servers)

@@ -258,7 +258,7 @@ class Tally:
         world = HOSTS if job.kind == "hosts" else SIMULATOR
         self.largest[job.kind] = max(self.largest.get(job.kind, 0), runs.bytes)
         self.total.bytes += runs.bytes
-        flown = self.canary.setdefault(world, Flown()) if registry.simulated(job.system) else Flown()
+        flown = self.canary.setdefault(world, Flown()) if registry.is_simulated(job.system) else Flown()
         used = self.places.setdefault(job.place, Used())
         used.judged += 0 if job.canary else max(0, runs.runs - runs.cut - runs.harness)
         used.harness += runs.harness

@@ -30,7 +30,7 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Released, System
+from onethrone.harness.systems.base import System, Versioned
 
 if TYPE_CHECKING:
     from onethrone.harness.experiments.bisect.bisection import Bisection
@@ -218,10 +218,10 @@ def _versions(words: str, system: System, install: str | None) -> list[str]:
     try:
         if install:
             return as_listed(words)
-        if isinstance(system, Released):
+        if isinstance(system, Versioned):
             return chosen(words, system.releases())
     except UsageError as error:
-        raise UsageError(error.what, where="--versions") from None
+        raise UsageError(error.message, where="--versions") from None
     raise UsageError(f"{system.profile().name} has no releases on PyPI: give --install, or another --system")
 
 

@@ -24,7 +24,7 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new ver
         try:
             seconds = duration_s(str(value), option)
         except UsageError as error:
-            self.fail(error.what, param, ctx)
+            self.fail(error.message, param, ctx)
         if not self._least_s <= seconds <= self._most_s:
             self.fail(f"from {self._least_s:g} s to {self._most_s:g} s, not {value}", param, ctx)
         return seconds

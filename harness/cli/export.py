@@ -79,7 +79,7 @@ def _perfetto(run: Path) -> Iterator[str]:
         messages = exchanged = exchange(history.parent)
         _say(exchanged.notes)
     except UsageError as error:
-        _say([f"without messages: {error.what}"])
+        _say([f"without messages: {error.message}"])
     return perfetto(_ops(read(history)), messages, _violations(history.parent))
 
 

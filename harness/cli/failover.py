@@ -24,7 +24,7 @@ from onethrone.harness.plan.trust import Trust
 from onethrone.harness.results import folder as folders
 from onethrone.harness.runs import consent
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Ensemble, Grouped
+from onethrone.harness.systems.base import Ensemble, SupportsSingleGroup
 from onethrone.harness.systems.notation import EnsembleSpec
 
 if TYPE_CHECKING:
@@ -170,8 +170,8 @@ def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
             where=systems.OPTION,
         )
     plan = systems.with_ensemble(plan, ensemble)
-    system = registry.make(plan.system, plan.system_settings, Ensemble({}))
-    if isinstance(system, Grouped):
+    system = registry.create(plan.system, plan.system_settings, Ensemble({}))
+    if isinstance(system, SupportsSingleGroup):
         plan = plan.replace(system_settings=system.with_one_group())
     return with_settings(plan, ensemble.default.settings, systems.OPTION)
 

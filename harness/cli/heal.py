@@ -60,7 +60,7 @@ def heal(
             with Remote(name, ssh_config, ssh=ssh or "paramiko") as remote:
                 return clean(remote, directory, force=force)
         except UNREACHABLE as error:
-            return {"stuck": {directory: ". ".join(filter(None, [error.what, error.remedy]))}}
+            return {"stuck": {directory: ". ".join(filter(None, [error.message, error.remedy]))}}
 
     found = dict(zip(spec.names, signals.on_all(undo, spec.names), strict=True))
     if as_json:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO, cast
 
 import click
 
-from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, unexpected
+from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.exit_codes import HARNESS_FAILED, VALID, WRONG_INPUT
 from onethrone.harness.common.terminal import EscapingStream, OutputLost
@@ -255,7 +255,7 @@ def _explained(error: BaseException) -> tuple[int, str]:
     if isinstance(error, KeyboardInterrupt | click.Abort):
         return HARNESS_FAILED, "interrupted"
     where = "".join(traceback.format_exception(error)) if os.environ.get("ONETHRONE_DEBUG") else _HOW_TO_SEE_WHERE
-    return HARNESS_FAILED, f"the harness failed: {unexpected(error)}\n{where}"
+    return HARNESS_FAILED, f"the harness failed: {describe_unexpected(error)}\n{where}"
 
 
 _HOW_TO_SEE_WHERE = "onethrone: ONETHRONE_DEBUG=1 shows where"

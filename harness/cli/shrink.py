@@ -221,7 +221,7 @@ def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
     if {plan.system, *plan.hosts.systems.values()} == {registry.DEFAULT}:  # the simulator needs nothing that it brings
         return None
     plan = checks.check(load(file, Trust(trusted), of_run=True), file)
-    return None if registry.simulated(plans.system_name(plan)) else plan
+    return None if registry.is_simulated(plans.system_name(plan)) else plan
 
 
 def _limited(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:

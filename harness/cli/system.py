@@ -16,10 +16,10 @@ from onethrone.harness.common import exit_codes, files
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of
 from onethrone.harness.systems import notation
 from onethrone.harness.systems.base import System
-from onethrone.harness.systems.described.description import read
-from onethrone.harness.systems.described.here import HOST, started
-from onethrone.harness.systems.described.system import Described
-from onethrone.harness.systems.described.trial import Trial, Understood
+from onethrone.harness.systems.toml_system.explain import ExplainedLine, LogExplainer
+from onethrone.harness.systems.toml_system.local_server import HOST, run_local_server
+from onethrone.harness.systems.toml_system.schema import read
+from onethrone.harness.systems.toml_system.system import TomlSystem
 
 SHOWN_MAX = 50
 """Maximum number of lines of the log that are shown; all are counted."""
@@ -55,26 +55,26 @@ def check(name: str, log_path: Path | None, server: int, start_s: float | None) 
     plan = Plan(hosts=HostsPlan(names=tuple(f"n{sid}" for sid in range(1, max(3, server) + 1))))
     host, hosts = f"n{server}", host_names(plan)
     if notation.is_file(name) or os.path.isfile(name):
-        under_test: System = Described(read(Path(name)), ensemble_of(plan))
+        under_test: System = TomlSystem(read(Path(name)), ensemble_of(plan))
     elif start_s is not None:
         raise UsageError(f"--start needs a system's file, and {name} is none", remedy="Give a log with --log.")
     else:
         under_test = system_of(systems.given(plan, name, where=""))
     text = "" if log_path is None else _text(log_path)
-    for line in _promises(under_test) if isinstance(under_test, Described) else ():
+    for line in _promises(under_test) if isinstance(under_test, TomlSystem) else ():
         click.echo(line)
     if start_s is not None:
-        under_test, text, said = started(read(Path(name)), start_s)
+        under_test, text, said = run_local_server(read(Path(name)), start_s)
         host, hosts = HOST, ()
         for line in said:
             click.echo(line)
     elif log_path is None:
         click.echo("no pattern was tried: give a log with --log, or start a server with --start 10s")
         return exit_codes.VALID
-    return _explain(Trial(under_test, host, hosts), text)
+    return _explain(LogExplainer(under_test, host, hosts), text)
 
 
-def _explain(trial: Trial, text: str) -> int:
+def _explain(trial: LogExplainer, text: str) -> int:
     """Print what a log says; returns the exit code."""
     shown, leaders = 0, 0
     for understood in trial.read(text):
@@ -113,6 +113,6 @@ def _promises(under_test: System) -> Iterator[str]:
     yield f"not judged: {', '.join(claim.promise for claim in claims if claim.kind == 'reported')}"
 
 
-def _line(understood: Understood) -> str:
+def _line(understood: ExplainedLine) -> str:
     text = understood.text if len(understood.text) <= LINE_SHOWN else f"{understood.text[:LINE_SHOWN]}..."
     return f"line {understood.number}: {understood.words}\n    {text}"

@@ -38,9 +38,9 @@ def with_ensemble(plan: Plan, ensemble: EnsembleSpec, where: str = OPTION) -> Pl
         name = registry.absolute(name, Path())
         for system in ensemble.by_host.values():
             registry.load(notation.name_in(system))
-        settings = registry.carried_over(plan.system_settings, name)
+        settings = registry.convert_settings(plan.system_settings, name)
         if version:
-            settings = registry.of_release(settings, name, version)
+            settings = registry.with_version(settings, name, version)
     by_host = ensemble.by_host if ensemble.default else plan.hosts.systems | ensemble.by_host
     hosts = msgspec.structs.replace(plan.hosts, systems=by_host)
     return with_settings(plan.replace(system=name, system_settings=settings, hosts=hosts), changes, where or name)

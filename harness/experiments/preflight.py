@@ -114,7 +114,7 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
     run = value_of(plan, system, ensemble)
     left_out = {} if cold_start else {COLD_START: "not asked for: --cold-start"}
     for name, (_, fault) in FAULTS.items():
-        reasons = [why for host in names if (why := system.cannot(host).get(fault.kind))]
+        reasons = [why for host in names if (why := system.unsupported_faults(host).get(fault.kind))]
         if reasons or (wanted and fault.kind not in wanted):
             left_out[name] = reasons[0] if reasons else "not among the plan's kinds"
     faults = [fault for name, (_, fault) in FAULTS.items() if name not in left_out]

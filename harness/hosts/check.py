@@ -117,13 +117,13 @@ def check_host(
             report.findings.append(Finding("fine", "SSH connects, and the host key is the known one"))
             _look(remote, report, directory)
         except HostError as error:
-            what = f"{error.what}: {'; '.join(error.output.splitlines())}" if error.output else error.what
+            what = f"{error.message}: {'; '.join(error.output.splitlines())}" if error.output else error.message
             report.findings.append(Finding("unusable", what, error.remedy))
         except (ValueError, LookupError, TypeError) as error:
             remedy = "See that python3 prints nothing of its own there (sitecustomize, usercustomize)."
             report.findings.append(Finding("unusable", f"what it answered cannot be read: {error}", remedy))
         except UsageError as error:
-            what = f"{error.where}: {error.what}" if error.where else error.what
+            what = f"{error.where}: {error.message}" if error.where else error.message
             report.findings.append(Finding("unusable", what, error.remedy))
     return report
 

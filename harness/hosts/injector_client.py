@@ -33,7 +33,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from onethrone.harness import DeadlinePassed, HostError, unexpected
+from onethrone.harness import DeadlinePassed, HostError, describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
 from onethrone.harness.hosts.reboots import Boots
@@ -350,7 +350,7 @@ class Injector:
             self._read_on()
         except Exception as error:
             LOG.exception("%s: what it says cannot be heard", self.host)
-            self.give_up(f"the controller could not go on hearing it: {unexpected(error)}")
+            self.give_up(f"the controller could not go on hearing it: {describe_unexpected(error)}")
 
     def _read_on(self) -> None:
         silent_ns = int(self._pace.blocking(max(4 * HEARTBEAT_S, min(10.0, self._lease_s / 3))) * 1e9)
@@ -395,7 +395,7 @@ class Injector:
                 LOG.warning("%s", error)
                 silent = isinstance(error, DeadlinePassed)
                 if time.monotonic() > until or error.status == NO_INJECTOR:
-                    self.give_up(error.what)
+                    self.give_up(error.message)
                     return False
                 self._closing.wait(pause_s)
                 pause_s = min(1.0, 2 * pause_s)

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Mapping
 from types import TracebackType
 from typing import Any
 
-from onethrone.harness import unexpected
+from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.common.archive import build
 from onethrone.harness.hosts.injector_client import HEARTBEAT_S, Answer, Injector, OnEvent, OnLines
@@ -157,4 +157,4 @@ class Injectors(Mapping[str, Injector]):
                     injector.ping()
                 except Exception as error:  # the others' leases hang on this thread
                     LOG.exception("%s: no heartbeat", injector.host)
-                    injector.give_up(f"no heartbeat could be sent to it: {unexpected(error)}")
+                    injector.give_up(f"no heartbeat could be sent to it: {describe_unexpected(error)}")

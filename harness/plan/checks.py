@@ -22,8 +22,8 @@ from onethrone.harness.plan.hosts import wrong_addresses
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.plan.toml import did_you_mean, hints_of, refuse, without_none
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Checked, System
-from onethrone.harness.systems.running import Attachable
+from onethrone.harness.systems.attached import SupportsAttach
+from onethrone.harness.systems.base import SupportsValidation, System
 from onethrone.nemesis.faults import KINDS, conflicts
 from onethrone.nemesis.storm import HOST_CLOCK
 
@@ -58,7 +58,7 @@ def problems(plan: Plan) -> list[Problem]:
     try:
         names = host_names(plan)
     except UsageError as error:
-        found.append(Problem("hosts", "", f"{error.what}. {error.remedy}".rstrip(". ")))
+        found.append(Problem("hosts", "", f"{error.message}. {error.remedy}".rstrip(". ")))
         plan = plan.replace(hosts=HostsPlan(lab=MIN_PARTICIPANTS))  # for what does not depend on the hosts
     else:
         found += wrong_addresses(plan.hosts.network, plan.hosts.addresses, names)
@@ -114,7 +114,7 @@ def _wrong_attach(plan: Plan) -> list[Problem]:
         ]
         if plan.hosts.systems:
             found.append(Problem("hosts", "systems", "leave it out, as [attach] takes servers of one system"))
-        if not issubclass(registry.load(plan.system), Attachable):
+        if not issubclass(registry.load(plan.system), SupportsAttach):
             found.append(Problem("attach", "", f"{plan.system} cannot be attached; a system in a TOML file can"))
     return found
 
@@ -220,7 +220,9 @@ def _wrong_settings(plan: Plan) -> list[Problem]:
     if settings is None:
         return []
     found = wrong_numbers(settings, at)
-    return found + [Problem(at, "", what) for what in (settings.problems() if isinstance(settings, Checked) else ())]
+    return found + [
+        Problem(at, "", what) for what in (settings.problems() if isinstance(settings, SupportsValidation) else ())
+    ]
 
 
 def _wrong_for(system: System, plan: Plan) -> list[Problem]:
@@ -230,7 +232,7 @@ def _wrong_for(system: System, plan: Plan) -> list[Problem]:
         found.append(Problem("ensemble", "observers", f"{profile.name} has none"))
     if plan.ensemble.groups and not profile.groups:
         found.append(Problem("ensemble", "groups", f"{profile.name} counts majorities only"))
-    refused = {kind: why for host in host_names(plan) for kind, why in system.cannot(host).items()}
+    refused = {kind: why for host in host_names(plan) for kind, why in system.unsupported_faults(host).items()}
     found += [Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused]
     if bug and not profile.bugs:
         found.append(Problem("ensemble", "bug", f"no bug can be planted in {profile.name}, so not {bug} either"))

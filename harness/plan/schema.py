@@ -37,7 +37,7 @@ from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of
 from onethrone.harness.systems import mixed, registry
-from onethrone.harness.systems.base import Ensemble, Place, System
+from onethrone.harness.systems.base import Ensemble, Node, System
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import SEED_MAX
 
@@ -149,17 +149,17 @@ def system_name(plan: Plan) -> str:
     return mixed.name(plan.hosts.systems.get(name, plan.system) for name in host_names(plan))
 
 
-def ensemble_of(plan: Plan, places: Mapping[str, Place] | None = None) -> Ensemble:
+def ensemble_of(plan: Plan, places: Mapping[str, Node] | None = None) -> Ensemble:
     """Who takes part; without `places`, as it is known before there are hosts."""
     if places is None:
-        places = {name: Place(name, sid) for sid, name in enumerate(host_names(plan), 1)}
+        places = {name: Node(name, sid) for sid, name in enumerate(host_names(plan), 1)}
     who = plan.ensemble
     return Ensemble(places, who.observers, who.groups, who.weights, who.bug)
 
 
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:
     """The system under test, for this ensemble (by default the plan's).  Raises UsageError where there is none."""
-    return mixed.make(plan.system, plan.hosts.systems, plan.system_settings, ensemble or ensemble_of(plan))
+    return mixed.create(plan.system, plan.hosts.systems, plan.system_settings, ensemble or ensemble_of(plan))
 
 
 def time_limit_s(plan: Plan, system: System) -> float:

@@ -19,7 +19,7 @@ def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> 
     try:
         table = notation.settings_table(changes)
     except UsageError as error:
-        raise UsageError(error.what, where=option) from None
+        raise UsageError(error.message, where=option) from None
     problems: list[Problem] = []
     given = toml.decode(table, settings, problems)
     toml.refuse("", [Problem("", "", f"{option} {problem}") for problem in problems])

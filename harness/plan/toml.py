@@ -230,7 +230,7 @@ def _expand(
     default, by_host = notation.parse_ensemble(text)
     name, version, settings = default or notation.SystemSpec(registry.DEFAULT)
     if version and name in registry.names():
-        registry.of_release(None, name, version)
+        registry.with_version(None, name, version)
     inline = notation.settings_table(settings) | ({"version": version} if version else {})
     if twice := sorted(inline.keys() & table.keys()):
         raise UsageError(f"{twice[0]} is given twice, in {text!r} and in its table; leave one out")

@@ -300,7 +300,7 @@ def _commands(description: Path) -> list[str]:
     try:
         document = toml.read(description, what="system")
     except UsageError as error:
-        return [error.what]
+        return [error.message]
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in ("says", "claims")}
     return [f"{key} = {value}" for key, value in _texts(shown)]
 

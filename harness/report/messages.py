@@ -108,7 +108,7 @@ def undelivered(found: Exchange, span: Span, who: Collection[str] = ()) -> dict[
 
 def _plainly(error: UsageError | OSError) -> str:
     """Without the folder's path, which means nothing in another place."""
-    text = ". ".join(filter(None, (error.what, error.remedy))) if isinstance(error, UsageError) else str(error)
+    text = ". ".join(filter(None, (error.message, error.remedy))) if isinstance(error, UsageError) else str(error)
     return text[:1].upper() + text[1:]
 
 

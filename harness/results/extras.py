@@ -13,7 +13,7 @@ import traceback
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness import HarnessError, UsageError, unexpected
+from onethrone.harness import HarnessError, UsageError, describe_unexpected
 
 
 @contextlib.contextmanager
@@ -42,4 +42,4 @@ def report_in(folder: Path) -> str | None:
 def _reason(error: Exception) -> str:
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
-    return str(error) if isinstance(error, HarnessError | UsageError) else unexpected(error)
+    return str(error) if isinstance(error, HarnessError | UsageError) else describe_unexpected(error)

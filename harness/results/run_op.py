@@ -61,7 +61,7 @@ def run_value(
                 "address": place.address or None,
                 **({"system": profile.systems[host]} if host in profile.systems else {}),
             }
-            for host, place in ensemble.places.items()
+            for host, place in ensemble.nodes.items()
         },
         "quorum": _quorum(ensemble),
         **({"groups": {}} if profile.many_leaders else {}),
@@ -98,5 +98,5 @@ def _quorum(ensemble: Ensemble) -> dict[str, Any]:
     return {
         "kind": "hierarchical",
         "groups": {str(number): ensemble.sids(group) for number, group in enumerate(ensemble.groups, 1)},
-        "weights": {str(ensemble.places[host].sid): weight for host, weight in ensemble.weights.items()},
+        "weights": {str(ensemble.nodes[host].sid): weight for host, weight in ensemble.weights.items()},
     }

@@ -20,9 +20,8 @@ from onethrone.harness.runs import discovery
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.fleet import Fleet
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.attached import AttachedSystem
-from onethrone.harness.systems.base import Command, Ensemble, Place
-from onethrone.harness.systems.running import Attachable
+from onethrone.harness.systems.attached import AttachedSystem, SupportsAttach
+from onethrone.harness.systems.base import Command, Ensemble, Node
 from onethrone.nemesis.formatting import join_names
 
 LOG = logging.getLogger("onethrone.fleet")
@@ -34,15 +33,15 @@ FOLLOWER, ASKER = "log", "asker"
 def attach(plan: Plan, hosts: Cluster, directory: str) -> tuple[AttachedSystem, Ensemble]:
     """The servers that run on these hosts, and who they are.  Raises UsageError."""
     plug_in = registry.load(plan.system)
-    assert issubclass(plug_in, Attachable)
+    assert issubclass(plug_in, SupportsAttach)
     servers = discovery.find(hosts.remotes, hosts.privilege, plan.attach)
-    found = plug_in.configured(servers)
+    found = plug_in.read_configuration(servers)
     places = {
-        host: Place(host, found.sids[host], _address(host, found.addresses.get(host, ""), hosts), directory)
+        host: Node(host, found.sids[host], _address(host, found.addresses.get(host, ""), hosts), directory)
         for host in sorted(servers, key=found.sids.__getitem__)
     }
     ensemble = Ensemble(places, found.observers, found.groups, found.weights)
-    return AttachedSystem(plug_in(found.settings, ensemble), ensemble, servers, found.said), ensemble
+    return AttachedSystem(plug_in(found.settings, ensemble), ensemble, servers, found.states), ensemble
 
 
 def _address(host: str, configured: str, hosts: Cluster) -> str:
@@ -90,14 +89,14 @@ class AttachedFleet(Fleet):
         """
         self._everywhere(self._put_files)
         self._order_all({name: {"do": "start", "server": self._server(name)} for name in self._injectors}, deadline_s)
-        asking = {name: command for name in self._injectors if (command := self._attached.beside(name)) is not None}
+        asking = {name: command for name in self._injectors if (command := self._attached.poller_command(name)) is not None}
         self._order_all({name: {"do": "start", "server": _ours(ASKER, asking[name])} for name in asking}, deadline_s)
         self._order_all(
-            {name: {"do": "attach", "server": self._attached.attach(name)} for name in self._injectors}, deadline_s
+            {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors}, deadline_s
         )
         for name, sid in self._sids.items():
             self._observer.report(name, "started", {"sid": sid}, controller_ns=self._found_ns)
-            said = self._attached.now(name, self._follows[name])
+            said = self._attached.current_state(name, self._follows[name])
             if said is not None:
                 self._observer.report(name, "state", said.value(sid, self._sid_of), controller_ns=self._found_ns + 1)
         self._tail_events()

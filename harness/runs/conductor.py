@@ -22,7 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 import networkx  # noqa: F401 - imported on first use, it delayed a partition by 4 s on a busy machine
 
-from onethrone.harness import unexpected
+from onethrone.harness import describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
@@ -302,7 +302,7 @@ class ConductorOnHosts:
             self._failed(what, error)
 
     def _failed(self, what: str, error: Exception) -> None:
-        self.errors.append(f"{what}: {unexpected(error)}")
+        self.errors.append(f"{what}: {describe_unexpected(error)}")
 
 
 def _words(note: RecordOp) -> str:

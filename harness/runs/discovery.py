@@ -15,7 +15,7 @@ from onethrone.harness.common import signals
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.runs import discovery_on_host
-from onethrone.harness.systems.running import RunningServer
+from onethrone.harness.systems.attached import RunningServer
 
 DEADLINE_S = 60.0
 FILE_MAX, BACKLOG_MAX = 1 << 20, 4 << 20
@@ -85,12 +85,12 @@ def _find(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer |
 
     return RunningServer(
         host=remote.name,
-        what=found["what"],
+        label=found["what"],
         pid=pid,
         argv=tuple(found["argv"]) or (found["program"],),
         listens=frozenset(found["listens"]),
         read=read,
-        ask=ask,
+        query=ask,
         log=found["log"],
         backlog=lambda: output(found["backlog"], BACKLOG_MAX).decode("utf-8", "replace").splitlines(),
         attach={
@@ -100,5 +100,5 @@ def _find(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer |
             "start": None if found["no_start"] else found["start"],
             "hold": found["hold"],
         },
-        cannot={key: why for key in ("start", "network") if (why := found.get(f"no_{key}", ""))},
+        irreversible={key: why for key in ("start", "network") if (why := found.get(f"no_{key}", ""))},
     )

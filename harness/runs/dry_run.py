@@ -21,7 +21,7 @@ from onethrone.harness.runs import scheduling
 from onethrone.harness.runs.attaching import attach
 from onethrone.harness.runs.cluster import Cluster, connected
 from onethrone.harness.systems.attached import AttachedSystem
-from onethrone.harness.systems.base import Asked, Ensemble, Place, Prepared, System, events_of
+from onethrone.harness.systems.base import Ensemble, Node, SupportsPrepare, SupportsStepDown, System, events_of
 from onethrone.nemesis import grudges, storm
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.formatting import join_names
@@ -54,7 +54,7 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
         generator.check_events(given, events_of(system), plan.nemesis.schedule)
     kinds = plan.nemesis.kinds if given is None else [fault.kind for fault in given.faults]
     assumed = dict.fromkeys([*USUAL, *(KINDS[kind].needs for kind in kinds)], "")
-    capabilities = scheduling.usable(dict.fromkeys(ensemble.places, assumed), system)
+    capabilities = scheduling.usable(dict.fromkeys(ensemble.nodes, assumed), system)
     schedule, over_limits = scheduling.choose(plan, system, ensemble, capabilities, given)
     brought = _brought(trust.brought_by(tomllib.loads(plan.to_toml())), Path(), foreign)
     lines = [*brought, *_on_hosts(plan, system, ensemble, directory), "", *_in_time(schedule)]
@@ -87,7 +87,7 @@ def system_there(plan: Plan, directory: str, *, connect: bool = True) -> tuple[S
     """The system under test, and who takes part.  Servers that run already are looked for on their hosts."""
     spec = host_spec(plan.hosts)
     if not (plan.attach.wanted and connect):
-        ensemble = ensemble_of(plan, {name: Place(name, sid, "", directory) for sid, name in enumerate(spec.names, 1)})
+        ensemble = ensemble_of(plan, {name: Node(name, sid, "", directory) for sid, name in enumerate(spec.names, 1)})
         return system_of(plan, ensemble), ensemble
     with connected(spec.names, spec.ssh_config, plan.hosts.ssh) as (remotes, privilege):
         addresses = {name: reachability.own_addresses(remote) for name, remote in remotes.items()}
@@ -98,7 +98,7 @@ def _on_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) ->
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         yield f"{spec.text} is made on this machine, and removed at the end."
-    for name in ensemble.places:
+    for name in ensemble.nodes:
         yield f"{name}:"
         yield f"  makes the folder {directory}, and removes it at the end"
         yield f"  runs an injector as root, which undoes all faults after {plan.nemesis.lease_s:g} s without contact"
@@ -109,17 +109,17 @@ def _on_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) ->
         else:
             ports = [str(port.number) for port in system.profile().ports]
             listens = f", which listens on {join_names(ports)}" if ports else ""
-            yield f"  starts a server as root{listens}: {_one_line(system.life().command(name).argv)}"
+            yield f"  starts a server as root{listens}: {_one_line(system.lifecycle().command(name).argv)}"
             yield from _other_commands(system, name, first=name == spec.names[0])
         if name in plan.nemesis.never:
             yield "  no fault does anything here (--never)"
 
 
 def _other_commands(system: System, name: str, *, first: bool) -> Iterator[str]:
-    life = system.life()
-    if first and isinstance(life, Prepared) and (words := life.prepare(name)):
+    life = system.lifecycle()
+    if first and isinstance(life, SupportsPrepare) and (words := life.prepare(name)):
         yield f"  prepares the servers with: {_one_line(words)}"
-    if isinstance(life, Asked) and (step_down := life.step_down(name)):
+    if isinstance(life, SupportsStepDown) and (step_down := life.step_down(name)):
         yield f"  for the fault step-down, runs: {_one_line(step_down)}"
 
 
@@ -128,7 +128,7 @@ def _one_line(words: Sequence[str]) -> str:
 
 
 def _attached(system: AttachedSystem, name: str) -> Iterator[str]:
-    server = system.attach(name)
+    server = system.injector_spec(name)
     yield f"  follows the log of {server['what']}: {' '.join(system.command(name).argv[3:])}"
     if server["hold"]:
         yield f"  when a fault ends the server: SIGKILL to its processes, and {_shown(server['hold'])}"
@@ -144,7 +144,7 @@ def _shown(command: Sequence[str]) -> str:
 
 
 def _refused(system: System, name: str) -> Iterator[tuple[list[str], str]]:
-    cannot = system.cannot(name)
+    cannot = system.unsupported_faults(name)
     for why in dict.fromkeys(cannot.values()):
         yield [kind for kind, reason in cannot.items() if reason == why], why
 

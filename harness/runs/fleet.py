@@ -29,7 +29,7 @@ from typing import Any
 from onethrone.checker.history.op import JSON_ERRORS, Op, decode, encode
 from onethrone.checker.parsing import parse_value
 from onethrone.checker.schema import InvalidValue, RunOp
-from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, HostError, unexpected
+from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, HostError, describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import data_folder, leftovers, reboots
 from onethrone.harness.hosts.host_clock import TimeUnknown
@@ -45,24 +45,24 @@ from onethrone.harness.runs.unreadable import LEVELS_MAX, UNREADABLE_MAX, nests,
 from onethrone.harness.runs.whole_hosts import WholeHosts
 from onethrone.harness.runs.witness import Witness
 from onethrone.harness.systems.base import (
-    Asked,
-    Complaint,
-    GroupMade,
+    GroupCreated,
     HostTime,
-    Inspected,
-    Prepared,
     ProcessStarted,
-    ReadableDisk,
-    Said,
-    Statement,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    SupportsDataDir,
+    SupportsInspection,
+    SupportsLiveStoredState,
+    SupportsPrepare,
+    SupportsStepDown,
+    SupportsStoredState,
+    SupportsUnwrap,
     System,
-    Unreadable,
-    WatchedDisk,
-    WithData,
-    Wrapped,
+    UnreadableLine,
     events_of,
 )
-from onethrone.harness.systems.unreadable_log import sample_of
+from onethrone.harness.systems.unreadable_log import sample_line
 from onethrone.nemesis.faults import Request, When
 from onethrone.nemesis.kinds.base import POWER_COMMAND
 
@@ -102,8 +102,8 @@ class Fleet:
         self._run = run
         self._observer = observer
         self._system = system
-        self._life = system.life()
-        self._follows = {name: system.follow(name) for name in hosts.remotes}
+        self._life = system.lifecycle()
+        self._follows = {name: system.log_parser(name) for name in hosts.remotes}
         self._sids = {name: run.ensemble[name].sid for name in hosts.remotes}
         self._sid_of = {system.identity(name): sid for name, sid in self._sids.items()}
         self._adding_group = threading.Lock()
@@ -202,7 +202,7 @@ class Fleet:
     def mount_data(self, deadline_s: float, *, mapped: bool) -> None:
         """Give the data of each server a small file system of its own, which may be filled or, if `mapped`, whose disk
         may be slow or fail.  Raises HostError."""
-        assert isinstance(self._life, WithData)
+        assert isinstance(self._life, SupportsDataDir)
         directory, data = self._directory, self._life.data
         orders = {
             name: Request(do="mount", path=f"{directory}/{data(name)}", mapped=mapped) for name in self._injectors
@@ -232,7 +232,7 @@ class Fleet:
     def prepare(self, deadline_s: float) -> bool:
         """Give the servers what they need before the run begins; False if they need nothing.  Raises HostError."""
         name, remote = next(iter(self._hosts.remotes.items()))
-        command = self._life.prepare(name) if isinstance(self._life, Prepared) else ()
+        command = self._life.prepare(name) if isinstance(self._life, SupportsPrepare) else ()
         if command:
             remote.run(shlex.join(command), deadline_s=deadline_s)
         return bool(command)
@@ -248,12 +248,12 @@ class Fleet:
             "stderr": command.output,
             "clock": "monotonic" if bendable else None,
         }
-        if isinstance(self._life, ReadableDisk):
-            server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in self._life.disk(name)]
-            server["watch"] = isinstance(self._life, WatchedDisk)
+        if isinstance(self._life, SupportsStoredState):
+            server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in self._life.state_files(name)]
+            server["watch"] = isinstance(self._life, SupportsLiveStoredState)
         if command.clck is not None:
             server["clck"] = list(command.clck)
-        if isinstance(self._life, Asked):
+        if isinstance(self._life, SupportsStepDown):
             server["step_down"] = self._life.step_down(name)
         return server
 
@@ -302,7 +302,7 @@ class Fleet:
     def sample(self, host: str) -> str:
         """A line that shows what the host's server reports; empty if there is none.  Raises HostError."""
         follow, lines = self._follows[host], self._last_lines(host)
-        return sample_of(map(follow.unwrap, lines) if isinstance(follow, Wrapped) else lines)
+        return sample_line(map(follow.unwrap, lines) if isinstance(follow, SupportsUnwrap) else lines)
 
     def _last_lines(self, host: str) -> list[str]:
         path = shlex.quote(self._follows[host].path)
@@ -318,11 +318,11 @@ class Fleet:
         if not isinstance(line, str):
             return line["why"]
         try:
-            said = [self._said(host, statement) for statement in self._follows[host].read(line)]
+            said = [self._said(host, statement) for statement in self._follows[host].parse(line)]
             later_ns = self._injectors[host].boots.shift_ns
         except Exception as error:  # noqa: BLE001 - somebody else's reader: whatever it raises, it did not understand
             system = self._run.ensemble[host].system or self._run.system
-            return f"the reader of {system}'s lines failed: {unexpected(error)}"
+            return f"the reader of {system}'s lines failed: {describe_unexpected(error)}"
         reports = (
             one if isinstance(one, str) else self._report(host, *one[:2], one[2].later(later_ns)) for one in said
         )
@@ -334,26 +334,26 @@ class Fleet:
             value = {"line": shown(line), "why": shown(why)}
             self._observer.report(host, "unreadable", value, controller_ns=time.monotonic_ns())
 
-    def _said(self, host: str, statement: Statement) -> tuple[str, dict[str, Any], HostTime] | str:
+    def _said(self, host: str, statement: ServerReport) -> tuple[str, dict[str, Any], HostTime] | str:
         """The `f` and the value of the op that a statement becomes, and when it was; or why it becomes none.
 
         A group is written down at once, since statements that follow name it.
         """
-        if isinstance(statement, Unreadable):
+        if isinstance(statement, UnreadableLine):
             return statement.why
-        if isinstance(statement, GroupMade):
+        if isinstance(statement, GroupCreated):
             return self._group(statement)
         if isinstance(statement, ProcessStarted):
             self._order[host].started()
-        if isinstance(statement, Complaint):
+        if isinstance(statement, ReportedError):
             if statement.at is None:
                 return "a complaint without a time"
             return "complaint", {"signature": statement.signature, "line": statement.line}, statement.at
-        if isinstance(statement, Said):
+        if isinstance(statement, StateReport):
             return "state", statement.value(self._sids[host], self._sid_of), statement.at
-        return ("started" if isinstance(statement, ProcessStarted) else "stopped"), dict(statement.more), statement.at
+        return ("started" if isinstance(statement, ProcessStarted) else "stopped"), dict(statement.extra), statement.at
 
-    def _group(self, made: GroupMade) -> str:
+    def _group(self, made: GroupCreated) -> str:
         """The op `group` of one that is new.  Returns why it cannot be one."""
         members = [name for name in self._sids if self._system.identity(name) in made.members]
         with self._adding_group:
@@ -447,17 +447,19 @@ class Fleet:
 
     def _stored(self, host: str, event: dict[str, Any]) -> None:
         """The files of a server, as they were `host_time` and later.  If it has ended, no other process has begun."""
-        assert isinstance(self._life, ReadableDisk)
+        assert isinstance(self._life, SupportsStoredState)
         running = event.get("running", False)
         try:
             files = {
                 path.removeprefix(f"{self._directory}/"): base64.b64decode(content)
                 for path, content in event["files"].items()
             }
-            reader = self._life.changed if running and isinstance(self._life, WatchedDisk) else self._life.stored
+            reader = (
+                self._life.parse_changed_files if running and isinstance(self._life, SupportsLiveStoredState) else self._life.parse_state_files
+            )
             found = list(reader(host, files))
         except Exception as error:  # noqa: BLE001 - somebody else's reader, as of lines
-            self._harm(host, f"the reader of {self._run.system}'s disks failed: {unexpected(error)}")
+            self._harm(host, f"the reader of {self._run.system}'s disks failed: {describe_unexpected(error)}")
             return
         for stored in found:
             if stored.group is not None and stored.group not in (self._run.groups or {}):
@@ -490,13 +492,13 @@ class Fleet:
     def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
         """Fetch what the servers left on their disks, if their system looks at it; what it finds is history, too."""
         life = self._life
-        if not isinstance(life, Inspected):
+        if not isinstance(life, SupportsInspection):
             return
         kept = {host: folder / "data" for host, folder in folders.items()}
 
         def fetch(name: str) -> None:
             self._folders[name].chown_to_login()
-            if folder := life.remains(name):
+            if folder := life.inspection_dir(name):
                 data_folder.fetch(self._hosts.remotes[name], f"{self._directory}/{folder}", kept[name], deadline_s)
 
         missing = self._everywhere(fetch, raises=False)
@@ -509,7 +511,7 @@ class Fleet:
         except HarnessError:
             raise
         except Exception as error:  # noqa: BLE001 - somebody else's reader, of files that may hold anything
-            self._observer.say(f"the servers' data cannot be looked at: {unexpected(error)}")
+            self._observer.say(f"the servers' data cannot be looked at: {describe_unexpected(error)}")
 
     def collect(self, folders: Mapping[str, Path], deadline_s: float) -> list[str]:
         """Fetch every host's logs and journal into its folder; what could not be fetched, and why."""

@@ -46,7 +46,7 @@ from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Valid
 from onethrone.checker.schema import RunOp
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness import HarnessError, HostError, UsageError, unexpected
+from onethrone.harness import HarnessError, HostError, UsageError, describe_unexpected
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.hosts import reachability
@@ -68,7 +68,7 @@ from onethrone.harness.runs.cluster import Cluster, cluster
 from onethrone.harness.runs.conductor import ConductorOnHosts
 from onethrone.harness.runs.fleet import Fleet
 from onethrone.harness.systems.attached import AttachedSystem
-from onethrone.harness.systems.base import Ensemble, Place, System, events_of
+from onethrone.harness.systems.base import Ensemble, Node, System, events_of
 from onethrone.harness.systems.unreadable_log import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import Workload
@@ -223,7 +223,7 @@ def _in_words(error: BaseException, folder: RunFolder) -> str:
         return f"{error.filename or folder.path}: cannot be used: {error.strerror or error}"
     if isinstance(error, KeyboardInterrupt):
         return str(error) or "interrupted"
-    return str(error) if isinstance(error, HarnessError | UsageError) else unexpected(error)
+    return str(error) if isinstance(error, HarnessError | UsageError) else describe_unexpected(error)
 
 
 def _unusable(folder: RunFolder, error: OSError) -> HarnessError:
@@ -289,7 +289,7 @@ class _HostsRun:
         if self.plan.attach.wanted:
             self.progress.log("looking for the servers that run there")
             return attach(self.plan, hosts, directory)
-        places = {name: Place(name, sid, hosts.addresses[name][0], directory) for sid, name in enumerate(self.names, 1)}
+        places = {name: Node(name, sid, hosts.addresses[name][0], directory) for sid, name in enumerate(self.names, 1)}
         ensemble = ensemble_of(self.plan, places)
         return system_of(self.plan, ensemble), ensemble
 

@@ -16,7 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems.base import Asked, Ensemble, System, WithData, events_of
+from onethrone.harness.systems.base import Ensemble, SupportsDataDir, SupportsStepDown, System, events_of
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, conflicts
@@ -76,17 +76,17 @@ def usable(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
     Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
     own.
     """
-    life, name_of = system.life(), system.profile().name
+    life, name_of = system.lifecycle(), system.profile().name
     capabilities = {}
     for name, able in of_hosts.items():
-        cannot = system.cannot(name)
+        cannot = system.unsupported_faults(name)
         needed = {kind.needs for of_kind, kind in KINDS.items() if of_kind not in cannot}
         reasons = {KINDS[kind].needs: why for kind, why in cannot.items() if kind in KINDS}
         refused = {needs: why for needs, why in reasons.items() if needs and needs not in needed}
         own = {}
-        if not (isinstance(life, WithData) and life.data(name)):
+        if not (isinstance(life, SupportsDataDir) and life.data_dir(name)):
             own[storm.MOUNT] = own[storm.DEVICE_MAPPER] = f"{name_of} does not say where its data is"
-        asking = isinstance(life, Asked) and life.step_down(name)
+        asking = isinstance(life, SupportsStepDown) and life.step_down(name)
         own[storm.STEP_DOWN] = "" if asking else f"{name_of} has no way to ask its leader to step down"
         capabilities[name] = {**able, **own, **refused}
     return capabilities
@@ -105,7 +105,7 @@ def choose(
         _refuse_asked(plan, capabilities)
     schedule, left_out = draw(plan, system, able, ensemble) if given is None else Chosen(given)
     kinds = {fault.kind for fault in schedule.faults}
-    senseless = {kind: why for name in capabilities for kind, why in system.cannot(name).items() if kind in kinds}
+    senseless = {kind: why for name in capabilities for kind, why in system.unsupported_faults(name).items() if kind in kinds}
     refusals = [f"{kind}: {why}" for kind, why in senseless.items()] or schedule.refusals(capabilities)
     if refusals:
         left = [kind for kind in _kinds_of(schedule) if kind not in senseless and _possible(kind, capabilities)]
@@ -137,7 +137,7 @@ def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None =
             profile.detect_s,
             capabilities=able,
             kinds=plan.nemesis.kinds,
-            cannot={kind for name in host_names(plan) for kind in system.cannot(name)},
+            cannot={kind for name in host_names(plan) for kind in system.unsupported_faults(name)},
             boot_s=profile.boot_s,
             restart_s=profile.restart_s,
             triggers=plan.nemesis.triggers,

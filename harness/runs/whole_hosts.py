@@ -81,7 +81,7 @@ class WholeHosts:
             verified = self._give_back(host, fault) if do == "undo" else self._begin(host, fault, do)
         except HostError as error:
             unknown = isinstance(error, DeadlinePassed) or self._held.get(host, ("",))[0] == fault
-            return Answer(False, error=error.what, unknown=unknown, began_ns=began, done_ns=began, host=host)
+            return Answer(False, error=error.message, unknown=unknown, began_ns=began, done_ns=began, host=host)
         return Answer(True, verified, began_ns=began, done_ns=time.monotonic_ns(), host=host)
 
     def _begin(self, host: str, fault: str, do: str) -> dict[str, Any]:

@@ -24,9 +24,9 @@ from typing import Any
 
 from onethrone.harness import ConnectionRefused
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.systems.base import Said, System, WithStatus, status_of
+from onethrone.harness.systems.base import StateReport, SupportsStatus, System, status_of
 from onethrone.harness.workloads.base import SocketLike
-from onethrone.harness.workloads.connections import hang_up
+from onethrone.harness.workloads.connections import disconnect
 
 LOG = logging.getLogger("onethrone.witness")
 
@@ -63,7 +63,7 @@ class Witness:
 
     def start(self) -> None:
         """Begin to ask, if the system has a status."""
-        for host in self._addresses if isinstance(self._system, WithStatus) else ():
+        for host in self._addresses if isinstance(self._system, SupportsStatus) else ():
             thread = threading.Thread(target=self._watch, args=(host,), name=f"witness {host}", daemon=True)
             thread.start()
             self._threads.append(thread)
@@ -97,7 +97,7 @@ class Witness:
 
             def connect(port: int) -> SocketLike:
                 connection = self._connect(host, port)
-                connections.callback(hang_up, connection)
+                connections.callback(disconnect, connection)
                 return connection
 
             answers = list(status_of(self._system, host, connect, DEADLINE_S))
@@ -115,7 +115,7 @@ class Witness:
                 return self._forward(host, address, port, DEADLINE_S)
         return self._forward(host, last, port, DEADLINE_S)
 
-    def _values(self, answers: list[Said], stale: Reports) -> Iterator[dict[str, Any]]:
+    def _values(self, answers: list[StateReport], stale: Reports) -> Iterator[dict[str, Any]]:
         """The values of the ops `status`."""
         for answer in answers:
             if answer.group not in stale or (answer.role == "LOOKING" and _joining(stale[answer.group])):

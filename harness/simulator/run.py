@@ -29,7 +29,7 @@ from onethrone.harness.simulator.nemesis import SimulatedNemesis
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.world import Overrun, World
-from onethrone.harness.systems.base import Ensemble, Place
+from onethrone.harness.systems.base import Ensemble, Node
 from onethrone.harness.systems.onethrone import EVENT_LINES, Onethrone
 from onethrone.nemesis import storm
 from onethrone.nemesis.schedule import Schedule
@@ -167,7 +167,7 @@ def _system(servers: int, bug: str, settings: SimulatorSettings) -> tuple[Onethr
     """What is simulated, and who takes part: n1 is server 1, and so on."""
     name_of = {sid: f"n{sid}" for sid in range(1, servers + 1)}
     ensemble = Ensemble(
-        {name: Place(name, sid, address_of(sid)) for sid, name in name_of.items()},
+        {name: Node(name, sid, address_of(sid)) for sid, name in name_of.items()},
         tuple(name for sid, name in name_of.items() if sid > servers - settings.observers),
         tuple(tuple(name_of[sid] for sid in group) for group in settings.groups),
         {name_of[sid]: weight for sid, weight in settings.weights.items()},

@@ -89,7 +89,7 @@ def given(path: Path) -> Given:
             where=f"{file}: duration_s",
             remedy=f"Give a schedule of at most {DURATION_MAX_S:.0f} s.",
         )
-    check_events(schedule, events_of(registry.make(registry.DEFAULT, None, Ensemble({}))), str(file))
+    check_events(schedule, events_of(registry.create(registry.DEFAULT, None, Ensemble({}))), str(file))
     return msgspec.structs.replace(found, broken=broken_in(file.with_name("results.json")) or ())
 
 
@@ -132,7 +132,7 @@ def _of_plan(path: Path, schedule: Schedule) -> Given:
             )
     except UsageError as error:
         raise UsageError(
-            error.what, remedy="Restore the run's plan, or give a copy of its schedule.json alone."
+            error.message, remedy="Restore the run's plan, or give a copy of its schedule.json alone."
         ) from None
     if system != registry.DEFAULT:
         raise _not_simulated(path.parent, system)

@@ -16,7 +16,7 @@ The rules:
 
 1.  Before there are hosts (a plan is checked, a schedule is drawn) a system is made for places without an address.
     `profile`, `identity`, `clients` and `cannot` have to answer then, too.
-2.  What a server says is a *statement* (`Statement`).  It is about one instant, and holds what the server said at once.
+2.  What a server says is a *statement* (`ServerReport`).  It is about one instant, and holds what the server said at once.
     A field that it did not say is None; it is never filled from another statement.
 3.  A bound is in seconds and comes from here.  It goes into the history's op `run`: the checkers know no formula.
 4.  A promise that a system does not claim is reported, and has no part in the verdict.
@@ -40,7 +40,7 @@ Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 
 
 @dataclass(frozen=True)
-class Place:
+class Node:
     """Where one server lives: its host, its sid, the address its peers know it by, and its directory on the host.
 
     The sid is an ordinal, from 1.  `address` and `directory` are empty before there are hosts.
@@ -60,14 +60,14 @@ class Ensemble:
     planted bug, for tests of the harness itself; empty is the correct server.
     """
 
-    places: Mapping[str, Place]
+    nodes: Mapping[str, Node]
     observers: Collection[str] = ()
     groups: Sequence[Sequence[str]] = ()
     weights: Mapping[str, int] = field(default_factory=dict)
     bug: str = ""
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
-        return [self.places[host].sid for host in hosts]
+        return [self.nodes[host].sid for host in hosts]
 
 
 # ---- what a server says ----------------------------------------------------------------------------------------------
@@ -109,7 +109,7 @@ class GrantedEpoch:
 
 
 @dataclass(frozen=True, slots=True)
-class Said:
+class StateReport:
     """One statement of one server about one instant: whom it has for its leader, in which epoch.
 
     `leader` is an `identity`.  `established`: it leads, and a quorum has acknowledged its epoch; None: it leads, and
@@ -124,7 +124,7 @@ class Said:
     epoch: int | None = None
     established: bool | None = False
     serving: bool | None = None
-    more: Mapping[str, Any] = field(default_factory=dict)
+    extra: Mapping[str, Any] = field(default_factory=dict)
     granted: GrantedEpoch | None = None
     group: str | None = None
     """The group that it is about, where a run has many: a stream, a queue, a shard."""
@@ -145,15 +145,15 @@ class Said:
             "established": self.established,
             **({} if self.group is None else {"group": self.group}),
             **({} if self.granted is None else {"granted": self.granted.value(sid_of)}),
-            **self.more,
+            **self.extra,
         }
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class StoredState:
     """What the disk of a server holds of its promises, read between its death and its next start.
 
-    What is not known is None, as in `Said`, and accuses nobody.  In Raft the term is the accepted epoch.
+    What is not known is None, as in `StateReport`, and accuses nobody.  In Raft the term is the accepted epoch.
     """
 
     accepted_epoch: int | None = None
@@ -177,7 +177,7 @@ class ProcessStarted:
     """The server's process runs.  `more` are fields of the op `started`."""
 
     at: HostTime
-    more: Mapping[str, Any] = field(default_factory=dict)
+    extra: Mapping[str, Any] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,11 +185,11 @@ class ProcessStopped:
     """The server says that it ends.  `more` are fields of the op `stopped`."""
 
     at: HostTime
-    more: Mapping[str, Any] = field(default_factory=dict)
+    extra: Mapping[str, Any] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class Unreadable:
+class UnreadableLine:
     """A line that should have been a statement and is none, and why.  It is dated by the time at which it was read."""
 
     line: str
@@ -197,7 +197,7 @@ class Unreadable:
 
 
 @dataclass(frozen=True, slots=True)
-class Complaint:
+class ReportedError:
     """What the system itself reported as wrong: never judged, always shown.
 
     `signature` is the same for the same trouble, and without numbers.  Where it can be, it is a noun in the singular,
@@ -212,7 +212,7 @@ class Complaint:
 
 
 @dataclass(frozen=True, slots=True)
-class GroupMade:
+class GroupCreated:
     """There is a group, and these servers take part in it, each by its `identity`.
 
     It comes before all else that its server says of the group.  Every server may say so, and as often as it likes.
@@ -222,23 +222,23 @@ class GroupMade:
     members: Sequence[str]
 
 
-Statement = Said | ProcessStarted | ProcessStopped | Complaint | Unreadable | GroupMade
+ServerReport = StateReport | ProcessStarted | ProcessStopped | ReportedError | UnreadableLine | GroupCreated
 
 
-class Follow(Protocol):
+class LogParser(Protocol):
     """How a server's own reports are read while a run goes on.  It lives across restarts of the server."""
 
     @property
     def path(self) -> str:
         """The file that the server writes, relative to the place's directory."""
 
-    def read(self, line: str) -> Iterable[Statement]:
+    def parse(self, line: str) -> Iterable[ServerReport]:
         """The statements that complete with this line; none for a line that says nothing of leadership."""
 
 
 @runtime_checkable
-class Wrapped(Protocol):
-    """A `Follow` whose file has lines of ours, beside or around the text that it tries to understand."""
+class SupportsUnwrap(Protocol):
+    """A `LogParser` whose file has lines of ours, beside or around the text that it tries to understand."""
 
     def unwrap(self, line: str) -> str:
         """The text of this line in which the reader looks for a state; empty if there is none."""
@@ -248,7 +248,7 @@ class Wrapped(Protocol):
 
 
 @dataclass(frozen=True)
-class Claim:
+class PromiseClaim:
     """What a system claims of one promise.
 
     "always": it holds.  "within": it holds within `bound_s`, which is `formula` in words.  "reported": it is looked at
@@ -287,7 +287,7 @@ class Profile:
 
     name: str
     """In one word: runs are named after it."""
-    claims: Sequence[Claim]
+    claims: Sequence[PromiseClaim]
     detect_s: float
     """Seconds until the ensemble notices that its leader is gone; faults that are to cost a leader last longer."""
     epoch_word: str = "epoch"
@@ -297,7 +297,7 @@ class Profile:
     groups: bool = False
     """Whether quorums may be hierarchical."""
     many_leaders: bool = False
-    """Whether it elects a leader for each of many groups; `follow` says which there are (`GroupMade`)."""
+    """Whether it elects a leader for each of many groups; `follow` says which there are (`GroupCreated`)."""
     groups_prepared: bool = False
     """Whether it has no group, and so no leader, until `prepare` has made one."""
     boot_s: float = 0.0
@@ -324,7 +324,7 @@ class Profile:
     run_s: float = RUN_S
     """Length of a run that has no time limit of its own.  Slow elections need longer runs."""
     boot_bound_s: float = BOOT_BOUND_S
-    """Maximum seconds from a server's start to its first `Said`, also on a busy host, and with no peer in reach.  A
+    """Maximum seconds from a server's start to its first `StateReport`, also on a busy host, and with no peer in reach.  A
     server that takes longer keeps the run from being valid."""
     detection_s: float | None = None
     """The shortest silence, in seconds, that can trip its failure detector.  None: `detect_s`."""
@@ -349,7 +349,7 @@ class Command:
     clck: tuple[str, int] | None = None
 
 
-class Life(Protocol):
+class Lifecycle(Protocol):
     """How a server comes to be on its host.  Paths are relative to the place's directory."""
 
     def logs(self, host: str) -> tuple[str, ...]:
@@ -362,30 +362,30 @@ class Life(Protocol):
 
 
 @runtime_checkable
-class WithData(Protocol):
-    """A `Life` whose servers keep all that they store in one folder.  Only such a server's disk can be full."""
+class SupportsDataDir(Protocol):
+    """A `Lifecycle` whose servers keep all that they store in one folder.  Only such a server's disk can be full."""
 
-    def data(self, host: str) -> str:
+    def data_dir(self, host: str) -> str:
         """The folder, relative to the place's directory; empty where the server of this host has none."""
 
 
 @runtime_checkable
-class Inspected(Protocol):
-    """A `Life` whose servers leave files that show what went wrong.
+class SupportsInspection(Protocol):
+    """A `Lifecycle` whose servers leave files that show what went wrong.
 
     When all servers have ended, the folder `remains` of each is fetched, and `inspect` looks at them together.
     """
 
-    def remains(self, host: str) -> str:
+    def inspection_dir(self, host: str) -> str:
         """The folder, relative to the place's directory; empty where nothing is looked at."""
 
-    def inspect(self, folders: Mapping[str, Path]) -> Iterable[tuple[str, Complaint]]:
+    def inspect(self, folders: Mapping[str, Path]) -> Iterable[tuple[str, ReportedError]]:
         """What is wrong, by host; `folders` are the copies.  Hosts may hold anything: read with bounds."""
 
 
 @runtime_checkable
-class Prepared(Protocol):
-    """A `Life` whose servers need something before a run can begin, such as tables or streams."""
+class SupportsPrepare(Protocol):
+    """A `Lifecycle` whose servers need something before a run can begin, such as tables or streams."""
 
     def prepare(self, host: str) -> Sequence[str]:
         """The command that makes it, run once: on the first host, when all servers follow one leader.
@@ -396,8 +396,8 @@ class Prepared(Protocol):
 
 
 @runtime_checkable
-class Asked(Protocol):
-    """A `Life` whose leader may be asked to step down."""
+class SupportsStepDown(Protocol):
+    """A `Lifecycle` whose leader may be asked to step down."""
 
     def step_down(self, host: str) -> Sequence[str] | None:
         """The command that asks the server of this host, run there; None: it cannot be asked.
@@ -407,36 +407,36 @@ class Asked(Protocol):
 
 
 @runtime_checkable
-class ReadableDisk(Protocol):
-    """A `Life` whose servers keep their epochs and votes in files that can be read while no server runs.
+class SupportsStoredState(Protocol):
+    """A `Lifecycle` whose servers keep their epochs and votes in files that can be read while no server runs.
 
     Each time that a server's process has ended, its host's injector reads them before it starts another.  So the
     process that the command starts has to be the one that writes them.
     """
 
-    def disk(self, host: str) -> tuple[str, ...]:
+    def state_files(self, host: str) -> tuple[str, ...]:
         """The files, relative to the place's directory; `*` stands for any name: `js/*/tav.idx`."""
 
-    def stored(self, host: str, files: Mapping[str, bytes]) -> Iterable[Stored]:
+    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
         """What they hold.  A file that was not there is not in `files`."""
 
 
 @runtime_checkable
-class WatchedDisk(ReadableDisk, Protocol):
-    """A `Life` whose files are read while a server runs, too: it may break a promise there for a moment.
+class SupportsLiveStoredState(SupportsStoredState, Protocol):
+    """A `Lifecycle` whose files are read while a server runs, too: it may break a promise there for a moment.
 
     Each file is read as soon as it was written.  Of two changes within a millisecond or so, only the second is seen.
     """
 
-    def changed(self, host: str, files: Mapping[str, bytes]) -> Iterable[Stored]:
+    def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
         """What is sure now that these files changed.  Only the promise `votes` is judged by it."""
 
 
 @runtime_checkable
-class WithStatus(Protocol):
+class SupportsStatus(Protocol):
     """A system whose servers answer a request for their state: a second witness beside what `follow` reads."""
 
-    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[Said]:
+    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
         """The state of this host's server, one statement for each group; none if its answer names no state.
 
         Only `role`, `leader`, `epoch` and `group` are used.  A server that does not serve is LOOKING.  `connect` opens
@@ -444,13 +444,13 @@ class WithStatus(Protocol):
         """
 
 
-def status_of(system: object, host: str, connect: Connect, deadline_s: float) -> Iterable[Said]:
+def status_of(system: object, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
     """The status of a server, whose system may have none."""
-    return system.status(host, connect, deadline_s) if isinstance(system, WithStatus) else ()
+    return system.status(host, connect, deadline_s) if isinstance(system, SupportsStatus) else ()
 
 
 @runtime_checkable
-class Released(Protocol):
+class Versioned(Protocol):
     """A system of which any release can be run: the setting `version` says which."""
 
     def releases(self) -> Sequence[str]:
@@ -458,7 +458,7 @@ class Released(Protocol):
 
 
 @runtime_checkable
-class Checked(Protocol):
+class SupportsValidation(Protocol):
     """Settings that may contradict each other."""
 
     def problems(self) -> Sequence[str]:
@@ -467,7 +467,7 @@ class Checked(Protocol):
 
 
 @runtime_checkable
-class Grouped(Protocol):
+class SupportsSingleGroup(Protocol):
     """A system with a leader for each of many groups.  Failover is measured with one: then a fault hits all writes."""
 
     def with_one_group(self) -> msgspec.Struct:
@@ -480,7 +480,7 @@ the texts that it holds.  The last of them is the event.  Hosts look for it them
 
 
 @runtime_checkable
-class Eventful(Protocol):
+class SupportsTriggers(Protocol):
     """A system whose servers report events that a fault may wait for (`when`, docs/triggers.md)."""
 
     def events(self) -> Mapping[str, EventLines]:
@@ -488,7 +488,7 @@ class Eventful(Protocol):
 
 
 @runtime_checkable
-class EventfulByHost(Eventful, Protocol):
+class SupportsPerHostTriggers(SupportsTriggers, Protocol):
     """A system whose servers report the same events in different lines."""
 
     def events_on(self, host: str) -> Mapping[str, EventLines]:
@@ -497,9 +497,9 @@ class EventfulByHost(Eventful, Protocol):
 
 def events_of(system: object, host: str | None = None) -> Mapping[str, EventLines]:
     """The events of a system, which may have none.  Name the `host` if you need the lines, and not just the names."""
-    if host is not None and isinstance(system, EventfulByHost):
+    if host is not None and isinstance(system, SupportsPerHostTriggers):
         return system.events_on(host)
-    return system.events() if isinstance(system, Eventful) else {}
+    return system.events() if isinstance(system, SupportsTriggers) else {}
 
 
 class System(Protocol):
@@ -511,7 +511,7 @@ class System(Protocol):
     def __init__(self, settings: Any, ensemble: Ensemble) -> None: ...
     def profile(self) -> Profile: ...
     def identity(self, host: str) -> str: ...
-    def follow(self, host: str) -> Follow: ...
-    def life(self) -> Life: ...
+    def log_parser(self, host: str) -> LogParser: ...
+    def lifecycle(self) -> Lifecycle: ...
     def clients(self) -> Clients | None: ...
-    def cannot(self, host: str) -> Mapping[str, str]: ...
+    def unsupported_faults(self, host: str) -> Mapping[str, str]: ...

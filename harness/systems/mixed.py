@@ -27,22 +27,22 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.systems import notation, registry
 from onethrone.harness.systems.base import (
-    Asked,
-    Claim,
     Command,
-    Complaint,
     Ensemble,
     EventLines,
-    Follow,
-    Inspected,
-    Prepared,
+    LogParser,
     Profile,
-    ReadableDisk,
-    Said,
-    Stored,
+    PromiseClaim,
+    ReportedError,
+    StateReport,
+    StoredState,
+    SupportsDataDir,
+    SupportsInspection,
+    SupportsLiveStoredState,
+    SupportsPrepare,
+    SupportsStepDown,
+    SupportsStoredState,
     System,
-    WatchedDisk,
-    WithData,
     events_of,
     status_of,
 )
@@ -56,31 +56,31 @@ def name(systems: Iterable[str]) -> str:
     return "-".join(sorted(set(map(notation.name_in, systems))))
 
 
-def make(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
+def create(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
     """The system of an ensemble in which hosts that are not in `by_host` have the `default`.
 
     `settings` are those of the `default`; another system takes the keys that it has, too.  Raises UsageError where
     there is no such system, or where systems cannot share an ensemble.
     """
-    systems = {host: by_host.get(host, default) for host in ensemble.places} or {"": default}
+    systems = {host: by_host.get(host, default) for host in ensemble.nodes} or {"": default}
     made = {system: _part(system, settings, ensemble) for system in dict.fromkeys(systems.values())}
     if len(made) == 1:
         return next(iter(made.values()))
-    return Mixed({host: made[system] for host, system in systems.items()})
+    return MixedSystem({host: made[system] for host, system in systems.items()})
 
 
 def _part(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
     name, version, _ = notation.parse_for_host(text)
-    settings = registry.carried_over(settings, name)
+    settings = registry.convert_settings(settings, name)
     if version:
-        settings = registry.of_release(settings, name, version)
-    system = registry.make(name, settings, ensemble)
+        settings = registry.with_version(settings, name, version)
+    system = registry.create(name, settings, ensemble)
     if ensemble.bug and ensemble.bug not in system.profile().bugs:
-        return registry.make(name, settings, dataclasses.replace(ensemble, bug=""))
+        return registry.create(name, settings, dataclasses.replace(ensemble, bug=""))
     return system
 
 
-class Mixed:
+class MixedSystem:
     """See `harness.systems.base.System`, and `Life` there."""
 
     Settings = msgspec.Struct
@@ -121,80 +121,80 @@ class Mixed:
     def identity(self, host: str) -> str:
         return self._systems[host].identity(host)
 
-    def follow(self, host: str) -> Follow:
-        return self._systems[host].follow(host)
+    def log_parser(self, host: str) -> LogParser:
+        return self._systems[host].log_parser(host)
 
     def clients(self) -> Clients | None:
         clients = [system.clients() for system in self._systems.values()]
         return None if None in clients else clients[0]
 
-    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[Said]:
+    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
         return status_of(self._systems[host], host, connect, deadline_s)
 
-    def cannot(self, host: str) -> Mapping[str, str]:
-        return self._systems[host].cannot(host)
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
+        return self._systems[host].unsupported_faults(host)
 
     def events(self) -> Mapping[str, EventLines]:
         return self.events_on(next(iter(self._systems)))
 
     def events_on(self, host: str) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.EventfulByHost`."""
+        """See `harness.systems.base.SupportsPerHostTriggers`."""
         return {
             event: lines
             for event, lines in events_of(self._systems[host]).items()
             if all(event in events_of(system) for system in self._systems.values())
         }
 
-    def life(self) -> Mixed:
-        watched = all(isinstance(system.life(), WatchedDisk) for system in self._systems.values())
+    def lifecycle(self) -> MixedSystem:
+        watched = all(isinstance(system.lifecycle(), SupportsLiveStoredState) for system in self._systems.values())
         return _WatchedMixed(self._systems) if watched else self
 
     def prepare(self, host: str) -> Sequence[str]:
-        life = self._systems[host].life()
-        return life.prepare(host) if isinstance(life, Prepared) else ()
+        life = self._systems[host].lifecycle()
+        return life.prepare(host) if isinstance(life, SupportsPrepare) else ()
 
     def logs(self, host: str) -> tuple[str, ...]:
-        return self._systems[host].life().logs(host)
+        return self._systems[host].lifecycle().logs(host)
 
     def files(self, host: str) -> dict[str, bytes]:
-        return self._systems[host].life().files(host)
+        return self._systems[host].lifecycle().files(host)
 
     def command(self, host: str) -> Command:
-        return self._systems[host].life().command(host)
+        return self._systems[host].lifecycle().command(host)
 
-    def data(self, host: str) -> str:
-        life = self._systems[host].life()
-        return life.data(host) if isinstance(life, WithData) else ""
+    def data_dir(self, host: str) -> str:
+        life = self._systems[host].lifecycle()
+        return life.data_dir(host) if isinstance(life, SupportsDataDir) else ""
 
     def step_down(self, host: str) -> Sequence[str] | None:
-        life = self._systems[host].life()
-        return life.step_down(host) if isinstance(life, Asked) else None
+        life = self._systems[host].lifecycle()
+        return life.step_down(host) if isinstance(life, SupportsStepDown) else None
 
-    def disk(self, host: str) -> tuple[str, ...]:
-        life = self._systems[host].life()
-        return life.disk(host) if isinstance(life, ReadableDisk) else ()
+    def state_files(self, host: str) -> tuple[str, ...]:
+        life = self._systems[host].lifecycle()
+        return life.state_files(host) if isinstance(life, SupportsStoredState) else ()
 
-    def stored(self, host: str, files: Mapping[str, bytes]) -> Iterable[Stored]:
-        life = self._systems[host].life()
-        return life.stored(host, files) if isinstance(life, ReadableDisk) else ()
+    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
+        life = self._systems[host].lifecycle()
+        return life.parse_state_files(host, files) if isinstance(life, SupportsStoredState) else ()
 
-    def remains(self, host: str) -> str:
-        life = self._systems[host].life()
-        return life.remains(host) if isinstance(life, Inspected) else ""
+    def inspection_dir(self, host: str) -> str:
+        life = self._systems[host].lifecycle()
+        return life.inspection_dir(host) if isinstance(life, SupportsInspection) else ""
 
-    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, Complaint]]:
+    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
         for plug_in, system in {type(system): system for system in self._systems.values()}.items():
-            life = system.life()
-            if isinstance(life, Inspected):
+            life = system.lifecycle()
+            if isinstance(life, SupportsInspection):
                 yield from life.inspect({h: path for h, path in folders.items() if type(self._systems[h]) is plug_in})
 
 
-class _WatchedMixed(Mixed):
+class _WatchedMixed(MixedSystem):
     """A mixed ensemble in which every system's files can be read while its server runs."""
 
-    def changed(self, host: str, files: Mapping[str, bytes]) -> Iterable[Stored]:
-        life = self._systems[host].life()
-        return life.changed(host, files) if isinstance(life, WatchedDisk) else ()
+    def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
+        life = self._systems[host].lifecycle()
+        return life.parse_changed_files(host, files) if isinstance(life, SupportsLiveStoredState) else ()
 
 
 def _title(profile: Profile) -> str:
@@ -222,12 +222,12 @@ def _common(one: Mapping[str, Any], other: Mapping[str, Any]) -> tuple[dict[str,
     return {key: one[key] for key in keys}, {key: other[key] for key in keys}
 
 
-def _weakest(claims: Sequence[Sequence[Claim]]) -> tuple[Claim, ...]:
+def _weakest(claims: Sequence[Sequence[PromiseClaim]]) -> tuple[PromiseClaim, ...]:
     """Of each promise the weakest claim, with the longest bound.  Who is silent about a promise claims it always."""
-    by_promise: list[dict[str, Claim]] = [{claim.promise: claim for claim in of_one} for of_one in claims]
+    by_promise: list[dict[str, PromiseClaim]] = [{claim.promise: claim for claim in of_one} for of_one in claims]
     found = []
     for promise in dict.fromkeys(promise for of_one in by_promise for promise in of_one):
-        all_of_it = [of_one.get(promise, Claim(promise)) for of_one in by_promise]
+        all_of_it = [of_one.get(promise, PromiseClaim(promise)) for of_one in by_promise]
         weakest = max(all_of_it, key=lambda claim: (_STRENGTH.index(claim.kind), claim.bound_s))
         longest = max(all_of_it, key=lambda claim: claim.bound_s)
         found.append(dataclasses.replace(weakest, bound_s=longest.bound_s, formula=longest.formula))

@@ -18,10 +18,10 @@ from onethrone.harness.systems.base import (
     ProcessStopped,
     Profile,
     Role,
-    Said,
-    Statement,
-    Stored,
-    Unreadable,
+    ServerReport,
+    StateReport,
+    StoredState,
+    UnreadableLine,
 )
 from onethrone.harness.systems.zookeeper import epoch_files
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
@@ -82,48 +82,48 @@ class Onethrone:
         )
 
     def identity(self, host: str) -> str:
-        return str(self._ensemble.places[host].sid)
+        return str(self._ensemble.nodes[host].sid)
 
-    def follow(self, host: str) -> OnethroneEvents:
+    def log_parser(self, host: str) -> OnethroneEvents:
         return OnethroneEvents()
 
     def clients(self) -> ZooKeeperClients:
         return ZooKeeperClients(self._settings.client_port)
 
-    def cannot(self, host: str) -> Mapping[str, str]:
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {}
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.Eventful`.  Each report is of a transition, so none matches twice."""
+        """See `harness.systems.base.SupportsTriggers`.  Each report is of a transition, so none matches twice."""
         return EVENT_LINES
 
-    def life(self) -> Onethrone:
+    def lifecycle(self) -> Onethrone:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
         return ("zoo.cfg", OUTPUT, EVENTS, JOURNAL)
 
-    def data(self, host: str) -> str:
+    def data_dir(self, host: str) -> str:
         return "data"
 
     def files(self, host: str) -> dict[str, bytes]:
         return {
             ARCHIVE: archive.build("onethrone.node", compiled=True),
             "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, {"maxClientCnxns": "256"}),
-            "data/myid": b"%d\n" % self._ensemble.places[host].sid,
+            "data/myid": b"%d\n" % self._ensemble.nodes[host].sid,
         }
 
     def step_down(self, host: str) -> list[str]:
         return ["python3", "-c", _CEDE, str(self._settings.client_port)]
 
-    def disk(self, host: str) -> tuple[str, ...]:
+    def state_files(self, host: str) -> tuple[str, ...]:
         return epoch_files.ACCEPTED, epoch_files.CURRENT
 
-    def stored(self, host: str, files: Mapping[str, bytes]) -> Iterator[Stored]:
+    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
         return epoch_files.read(files)
 
     def command(self, host: str) -> Command:
-        directory = self._ensemble.places[host].directory
+        directory = self._ensemble.nodes[host].directory
         argv = ["python3", f"{directory}/{ARCHIVE}", "serve", "--config", f"{directory}/zoo.cfg"]
         argv += ["--events", f"{directory}/{EVENTS}", "--journal", f"{directory}/{JOURNAL}"]
         if self._ensemble.bug:
@@ -137,7 +137,7 @@ class OnethroneEvents:
 
     path = EVENTS
 
-    def read(self, line: str) -> Iterator[Statement]:
+    def parse(self, line: str) -> Iterator[ServerReport]:
         if not line.strip():
             return
         try:
@@ -146,7 +146,7 @@ class OnethroneEvents:
             if event.f == "state":
                 state = msgspec.convert(event.value, _ReportedState)
                 leader = None if state.leader is None else str(state.leader)
-                yield Said(
+                yield StateReport(
                     at, state.role, leader, state.epoch, state.established, state.phase == "broadcast", event.value
                 )
             elif event.f == "started":
@@ -154,7 +154,7 @@ class OnethroneEvents:
             elif event.f == "stopped":
                 yield ProcessStopped(at, event.value)
         except JSON_ERRORS as error:
-            yield Unreadable(line[:LINE_SHOWN], str(error))
+            yield UnreadableLine(line[:LINE_SHOWN], str(error))
 
 
 class _ReportedEvent(msgspec.Struct):

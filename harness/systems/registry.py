@@ -2,7 +2,7 @@
 
     make("zookeeper", settings, ensemble)            an installed plug-in
     make("tests.toys.claimant:Claimant", ...)        a class in a module that can be imported, or is found from here
-    make("./thing.toml", ...)                        a file that describes a system (`harness.systems.described`)
+    make("./thing.toml", ...)                        a file that describes a system (`harness.systems.toml_system`)
 
 A checkout that was not installed again since its pyproject.toml changed is read there, so that it needs no metadata.
 """
@@ -27,7 +27,7 @@ from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - p
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
-_DESCRIBED = "onethrone.harness.systems.described.system"
+_DESCRIBED = "onethrone.harness.systems.toml_system.system"
 _PYPROJECT = Path(__file__).parents[3] / "pyproject.toml"
 
 
@@ -46,9 +46,9 @@ def names() -> tuple[str, ...]:
     return tuple(sorted(_places()))
 
 
-def forget() -> None:
+def clear_cache() -> None:
     """Look for plug-ins anew: one was installed since."""
-    for known in (_places, load, simulated):
+    for known in (_places, load, is_simulated):
         known.cache_clear()
 
 
@@ -112,13 +112,13 @@ def load(name: str) -> type[System]:
     return plug_in
 
 
-def make(name: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
+def create(name: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
     """The system for this ensemble; `settings` None are its defaults.  Raises UsageError."""
     plug_in = load(name)
     return plug_in(plug_in.Settings() if settings is None else settings, ensemble)
 
 
-def carried_over(settings: msgspec.Struct | None, name: str) -> msgspec.Struct | None:
+def convert_settings(settings: msgspec.Struct | None, name: str) -> msgspec.Struct | None:
     """Settings of another system for this one: what both have stays, if one's settings are the other's and more."""
     wanted: type[msgspec.Struct] = load(name).Settings
     if settings is None or type(settings) is wanted:
@@ -129,7 +129,7 @@ def carried_over(settings: msgspec.Struct | None, name: str) -> msgspec.Struct |
     return wanted(**{key: getattr(settings, key) for key in both})
 
 
-def of_release(settings: msgspec.Struct | None, name: str, version: str) -> msgspec.Struct:
+def with_version(settings: msgspec.Struct | None, name: str, version: str) -> msgspec.Struct:
     """The system's settings, None being its defaults, with this release.  Raises UsageError where it has none."""
     settings = settings or load(name).Settings()
     if "version" not in settings.__struct_fields__:
@@ -138,10 +138,10 @@ def of_release(settings: msgspec.Struct | None, name: str, version: str) -> msgs
 
 
 @cache
-def simulated(name: str) -> bool:
+def is_simulated(name: str) -> bool:
     """Whether the simulator runs this system's protocol core.  The name may come from anybody's run, so only
     installed systems are asked."""
     try:
-        return name in _places() and make(name, None, Ensemble({})).profile().simulated
+        return name in _places() and create(name, None, Ensemble({})).profile().simulated
     except UsageError:
         return False

@@ -21,7 +21,7 @@ class UnreadableLog(UsageError):
         super().__init__("\n".join(_problem(host, line) for host, line in samples.items()), remedy=remedy)
 
 
-def sample_of(lines: Iterable[str]) -> str:
+def sample_line(lines: Iterable[str]) -> str:
     """The line that best shows what was missed: the last one about an election, or else the last one."""
     texts = [line.strip() for line in lines if line.strip()]
     return next(filter(_ABOUT_ELECTIONS.search, reversed(texts)), texts[-1] if texts else "")

@@ -4,8 +4,8 @@ The model.  A *register* is a number that is there or not.  A client is one sess
 A call ends in one of three ways, which are Jepsen's three ends of an operation:
 
 *   it returns: the operation happened, and this is its result (`ok`);
-*   it raises `Failed`: the operation surely did not happen (`fail`);
-*   it raises `Unknown`: nobody knows (`info`).  The session is of no further use.
+*   it raises `OperationFailed`: the operation surely did not happen (`fail`);
+*   it raises `OutcomeUnknown`: nobody knows (`info`).  The session is of no further use.
 
 The rules: nothing is sent twice, and every call ends within its deadline, whatever trickles in meanwhile.
 """
@@ -38,11 +38,11 @@ class ClientError(Exception):
         self.code = code
 
 
-class Failed(ClientError):
+class OperationFailed(ClientError):
     """The operation surely did not happen."""
 
 
-class Unknown(ClientError):
+class OutcomeUnknown(ClientError):
     """Whether the operation happened is not known, and the session is of no further use."""
 
 
@@ -51,7 +51,7 @@ class RegisterClient(Protocol):
 
     @property
     def usable(self) -> bool:
-        """False once a call ended as `Unknown`, or after `close`."""
+        """False once a call ended as `OutcomeUnknown`, or after `close`."""
 
     def write(self, value: int) -> None:
         """Put a value there that nobody has written."""
@@ -66,7 +66,7 @@ class RegisterClient(Protocol):
         """End the session in good order, if the server answers soon, and hang up."""
 
     def abort(self) -> None:
-        """Wake the thread that waits in a call of this client; the call ends as `Unknown`.  Any thread may call it."""
+        """Wake the thread that waits in a call of this client; the call ends as `OutcomeUnknown`.  Any thread may call it."""
 
 
 class Clients(Protocol):
@@ -75,5 +75,5 @@ class Clients(Protocol):
     def connect(self, connect: Connect, deadline_s: float) -> RegisterClient:
         """A session on the server of the host that `connect` leads to; each of its calls ends within `deadline_s`.
 
-        Raises OSError, EOFError, HarnessError or `Failed`: no operation can have happened.
+        Raises OSError, EOFError, HarnessError or `OperationFailed`: no operation can have happened.
         """

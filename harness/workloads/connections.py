@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 
-from onethrone.harness.workloads.base import Failed, SocketLike, Unknown
+from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown, SocketLike
 
 
 class ClientSession:
@@ -18,30 +18,30 @@ class ClientSession:
 
     @property
     def usable(self) -> bool:
-        """False once a call ended as `Unknown`, or after `close`."""
+        """False once a call ended as `OutcomeUnknown`, or after `close`."""
         return not self._broken
 
     def close(self) -> None:
         """Hang up."""
         self._broken = self._broken or "closed"
-        hang_up(self._connection)
+        disconnect(self._connection)
 
     def abort(self) -> None:
-        """Wake the thread that waits in a call of this session; the call ends as `Unknown`.  Any thread may call it."""
-        hang_up(self._connection)
+        """Wake the thread that waits in a call of this session; the call ends as `OutcomeUnknown`.  Any thread may call it."""
+        disconnect(self._connection)
 
     def _check_usable(self) -> None:
-        """Raises `Failed`: nothing is sent when the session is over."""
+        """Raises `OperationFailed`: nothing is sent when the session is over."""
         if self._broken:
-            raise Failed(f"not sent: the session is over ({self._broken})")
+            raise OperationFailed(f"not sent: the session is over ({self._broken})")
 
-    def _break(self, why: str, code: int | None = None) -> Unknown:
+    def _break(self, why: str, code: int | None = None) -> OutcomeUnknown:
         """The session is over.  Returns what the call has to raise."""
         self._broken = self._broken or why
-        return Unknown(why, code)
+        return OutcomeUnknown(why, code)
 
 
-def hang_up(connection: SocketLike) -> None:
+def disconnect(connection: SocketLike) -> None:
     """Close it, and wake the thread that waits for its data."""
     with contextlib.suppress(OSError, EOFError):  # it may be gone already, which is what is wanted
         connection.shutdown(2)
@@ -49,7 +49,7 @@ def hang_up(connection: SocketLike) -> None:
         connection.close()
 
 
-def in_words(error: BaseException) -> str:
+def describe_error(error: BaseException) -> str:
     """Why a connection failed."""
     if isinstance(error, TimeoutError):
         return "no answer in time"

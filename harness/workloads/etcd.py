@@ -1,7 +1,7 @@
 """Registers in etcd, over the JSON gateway that every server has (`/v3/kv/...`).
 
 The value 7 is the key `onethrone/0000000007`, which holds "7".  A call ends in one of three ways
-(`harness.workloads.base`).  `Failed`: the request never left, or etcd refused it before it proposed anything.
+(`harness.workloads.base`).  `OperationFailed`: the request never left, or etcd refused it before it proposed anything.
 `Unknown`: anything else.  An etcd that lost its leader, for example, answers "request timed out" to a write that the
 next leader may still commit.
 
@@ -19,8 +19,8 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from onethrone.harness.workloads.base import Connect, Failed, SocketLike
-from onethrone.harness.workloads.connections import ClientSession, in_words
+from onethrone.harness.workloads.base import Connect, OperationFailed, SocketLike
+from onethrone.harness.workloads.connections import ClientSession, describe_error
 
 PREFIX, AFTER = b"onethrone/", b"onethrone0"
 """The keys of all registers, and the first key after them."""
@@ -56,11 +56,11 @@ class EtcdRegisters(ClientSession):
         return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in found.get("kvs", ())]
 
     def status(self) -> dict[str, Any]:
-        """The server's answer to `/v3/maintenance/status`.  Raises `Failed` or `Unknown`."""
+        """The server's answer to `/v3/maintenance/status`.  Raises `OperationFailed` or `Unknown`."""
         return self._call("maintenance/status", {}, self._deadline_s)
 
     def _call(self, what: str, asked: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
-        """The answer to one request.  Raises `Failed` or `Unknown`."""
+        """The answer to one request.  Raises `OperationFailed` or `Unknown`."""
         self._check_usable()
         body = json.dumps(asked).encode()
         head = f"POST /v3/{what} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(body)}\r\n\r\n"
@@ -78,12 +78,12 @@ class EtcdRegisters(ClientSession):
             if response.will_close:
                 self._broken = "the server ended the connection"
         except (OSError, EOFError, http.client.HTTPException, ValueError, RecursionError) as error:
-            raise self._break(in_words(error)) from None
+            raise self._break(describe_error(error)) from None
         if response.status == http.client.OK:
             return answer
         code, why = answer.get("code"), str(answer.get("error") or response.reason)
         if code in _REFUSED:
-            raise Failed(why, code)
+            raise OperationFailed(why, code)
         raise self._break(why, code if isinstance(code, int) else None)
 
 

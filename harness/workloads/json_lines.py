@@ -4,7 +4,7 @@
     {"read": 7}       {"done": true} or {"done": false}
     {"read_all": 1}   {"done": [1, 2, 7]}
 
-A call ends in one of three ways (`harness.workloads.base`).  `Failed`: the request never left, or the server refused
+A call ends in one of three ways (`harness.workloads.base`).  `OperationFailed`: the request never left, or the server refused
 it.  `Unknown`: anything else.
 """
 
@@ -14,8 +14,8 @@ import json
 import time
 from typing import Any
 
-from onethrone.harness.workloads.base import Connect, Failed
-from onethrone.harness.workloads.connections import ClientSession, in_words
+from onethrone.harness.workloads.base import Connect, OperationFailed
+from onethrone.harness.workloads.connections import ClientSession, describe_error
 
 ANSWER_BYTES_MAX = 64 << 20
 
@@ -46,15 +46,15 @@ class JsonLinesRegisters(ClientSession):
         return found
 
     def _call(self, what: str, value: int, deadline_s: float) -> Any:
-        """What was done.  Raises `Failed` or `Unknown`."""
+        """What was done.  Raises `OperationFailed` or `Unknown`."""
         self._check_usable()
         try:
             answer = json.loads(self._exchange(json.dumps({what: value}).encode() + b"\n", deadline_s))
             ((how, result),) = answer.items()
         except (OSError, EOFError, ValueError, AttributeError, RecursionError) as error:
-            raise self._break(in_words(error)) from None
+            raise self._break(describe_error(error)) from None
         if how == "refused":
-            raise Failed(str(result))
+            raise OperationFailed(str(result))
         if how != "done":
             raise self._break(str(result))
         return result

@@ -1,7 +1,7 @@
 """Registers in NATS JetStream: a value is a message that a stream has.
 
 The value 7 is a message with the subject `S8.7`, which the stream S8 takes.  Values go to all streams in turn.  A call
-ends in one of three ways (`harness.workloads.base`).  `Failed`: no server took the message, since the stream had no
+ends in one of three ways (`harness.workloads.base`).  `OperationFailed`: no server took the message, since the stream had no
 leader.  `Unknown`: anything else, an error that the server answers among it.
 
 Only the leader of a stream answers reads, whichever server the session is on.  A server that knows of no leader may
@@ -14,8 +14,8 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from onethrone.harness.workloads.base import Connect, Failed, SocketLike
-from onethrone.harness.workloads.connections import ClientSession, hang_up, in_words
+from onethrone.harness.workloads.base import Connect, OperationFailed, SocketLike
+from onethrone.harness.workloads.connections import ClientSession, describe_error, disconnect
 from onethrone.harness.workloads.nats_session import USER, NatsError, NatsSession, NobodyAnswers
 
 NOT_FOUND = 10037
@@ -34,8 +34,8 @@ class NatsClients:
         try:
             return NatsRegisters(connection, NatsSession(connection, USER, deadline_s), self._streams, deadline_s)
         except (OSError, EOFError, NatsError) as error:
-            hang_up(connection)
-            raise Failed(f"no session: {in_words(error)}") from None
+            disconnect(connection)
+            raise OperationFailed(f"no session: {describe_error(error)}") from None
 
 
 class NatsRegisters(ClientSession):
@@ -59,7 +59,7 @@ class NatsRegisters(ClientSession):
             return _value(answer["message"]["subject"])
         if answer.get("error", {}).get("err_code") == NOT_FOUND:
             return None
-        raise Failed(_why(answer))
+        raise OperationFailed(_why(answer))
 
     def read_all(self, deadline_s: float) -> list[int]:
         until = time.monotonic() + deadline_s
@@ -75,21 +75,21 @@ class NatsRegisters(ClientSession):
             asked = {"subjects_filter": ">", "offset": len(subjects)}
             answer = self._ask(f"$JS.API.STREAM.INFO.{stream}", asked, until - time.monotonic())
             if not _is_of_leader(answer.get("cluster") or {}):
-                raise Failed(f"the leader of {stream} did not answer: {_why(answer)}")
+                raise OperationFailed(f"the leader of {stream} did not answer: {_why(answer)}")
             part = answer["state"].get("subjects") or {}
             subjects.update(part)
             if not part or len(subjects) >= answer.get("total", 0):
                 return [_value(subject) for subject in subjects]
 
     def _ask(self, subject: str, asked: dict[str, Any], deadline_s: float) -> dict[str, Any]:
-        """Raises `Failed` or `Unknown`."""
+        """Raises `OperationFailed` or `Unknown`."""
         self._check_usable()
         try:
             return self._session.ask(subject, asked, deadline_s)
         except NobodyAnswers as error:
-            raise Failed(str(error)) from None
+            raise OperationFailed(str(error)) from None
         except (OSError, EOFError, NatsError) as error:
-            raise self._break(in_words(error)) from None
+            raise self._break(describe_error(error)) from None
 
 
 def _is_of_leader(cluster: dict[str, Any]) -> bool:

@@ -32,8 +32,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 from onethrone.checker.history import OpType, Writer
-from onethrone.harness import HarnessError, UsageError, unexpected
-from onethrone.harness.workloads.base import ClientError, Clients, Failed, RegisterClient, SocketLike
+from onethrone.harness import HarnessError, UsageError, describe_unexpected
+from onethrone.harness.workloads.base import ClientError, Clients, OperationFailed, RegisterClient, SocketLike
 
 LOG = logging.getLogger("onethrone.workload")
 
@@ -154,7 +154,7 @@ class Workload:
         try:
             value = call()
         except ClientError as failure:
-            end = "fail" if isinstance(failure, Failed) else "info"
+            end = "fail" if isinstance(failure, OperationFailed) else "info"
             error = str(failure)
         self._history.append(process, end, f, value, time=self._now(), server=server, error=error)
         with self._lock:
@@ -186,7 +186,7 @@ class _RegisterWorker:
             self._work()
         except Exception as error:  # a client that ends without a word would leave a run that looks calm
             LOG.exception("%s has ended", self.thread.name)
-            self._workload.errors.append(f"{self.thread.name}: {unexpected(error)}")
+            self._workload.errors.append(f"{self.thread.name}: {describe_unexpected(error)}")
         finally:
             if self._client is not None:
                 self._client.abort()

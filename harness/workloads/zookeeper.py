@@ -1,7 +1,7 @@
 """A minimal, blocking ZooKeeper client over any socket-like object, and registers on top of it.
 
-The model.  A call ends in one of three ways (`harness.workloads.base`).  `Failed`: either the request never left this
-process whole, or the server answered with an error code that says so.  `Unknown`: the request left, and no answer that
+The model.  A call ends in one of three ways (`harness.workloads.base`).  `OperationFailed`: either the request never left this
+process whole, or the server answered with an error code that says so.  `OutcomeUnknown`: the request left, and no answer that
 settles it came back in time; an answer that comes later would be taken for the answer of another request.
 
 A register is a node: the value 7 is `/onethrone/0000000007`, which holds "7".
@@ -9,9 +9,9 @@ A register is a node: the value 7 is `/onethrone/0000000007`, which holds "7".
 Rules:
 
 1.  Nothing is ever sent twice.  There is no reconnection here: a client is one session over one connection.
-2.  Every call has a deadline, in seconds, after which it raises `Unknown`, whatever trickles in meanwhile.
-3.  A request is out as soon as its first byte may be: an error while sending is `Unknown`, since the bytes may have
-    arrived; only an error before that is `Failed`.
+2.  Every call has a deadline, in seconds, after which it raises `OutcomeUnknown`, whatever trickles in meanwhile.
+3.  A request is out as soon as its first byte may be: an error while sending is `OutcomeUnknown`, since the bytes may have
+    arrived; only an error before that is `OperationFailed`.
 
 The wire format is jute (org.apache.zookeeper.proto): big-endian integers, length-prefixed strings, each packet with a
 32-bit length before it.  "Socket-like" means `sendall`, `recv`, `settimeout`, `shutdown` and `close`, as a `socket` and
@@ -33,8 +33,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from types import TracebackType
 
-from onethrone.harness.workloads.base import ClientError, Connect, Failed, SocketLike, Unknown
-from onethrone.harness.workloads.connections import ClientSession, hang_up, in_words
+from onethrone.harness.workloads.base import ClientError, Connect, OperationFailed, OutcomeUnknown, SocketLike
+from onethrone.harness.workloads.connections import ClientSession, describe_error, disconnect
 
 CREATE, EXISTS, GET_DATA, GET_CHILDREN, SYNC, PING, CLOSE_SESSION = 1, 3, 4, 8, 9, 11, -11
 
@@ -93,20 +93,22 @@ class ZooKeeperClient(ClientSession):
     def connect(
         cls, connection: SocketLike, deadline_s: float = 5.0, session_timeout_ms: int = 10_000
     ) -> ZooKeeperClient:
-        """Open a session.  Takes ownership of `connection`; raises `Failed` (no operation can have happened yet)."""
+        """Open a session.  Takes ownership of `connection`; raises `OperationFailed` (no operation can have happened yet)."""
         client = cls(connection, deadline_s)
         greeting = struct.pack(">iqiqi16s?", 0, 0, session_timeout_ms, 0, 16, bytes(16), False)
         try:
             client._send(greeting, time.monotonic() + deadline_s)
             reply = client._receive(time.monotonic() + deadline_s)
             if len(reply) < 20:
-                raise Unknown(f"the answer to the connect request has {len(reply)} bytes; at least 20 were expected")
+                raise OutcomeUnknown(
+                    f"the answer to the connect request has {len(reply)} bytes; at least 20 were expected"
+                )
             _, client.session_timeout_ms, client.session, _ = struct.unpack_from(">iiqi", reply)
             if client.session_timeout_ms <= 0:
-                raise Unknown("the server refused the session (time-out 0)")
+                raise OutcomeUnknown("the server refused the session (time-out 0)")
         except ClientError as error:
             client.abort()
-            raise Failed(f"no session: {error}") from error
+            raise OperationFailed(f"no session: {error}") from error
         except BaseException:
             client.abort()
             raise
@@ -118,7 +120,7 @@ class ZooKeeperClient(ClientSession):
         return self._one_buffer(self._call(CREATE, payload, deadline_s)).decode("utf-8", "replace")
 
     def get_data(self, path: str, deadline_s: float | None = None) -> bytes:
-        """The node's data; raises `Failed` with code `NO_NODE` when there is none."""
+        """The node's data; raises `OperationFailed` with code `NO_NODE` when there is none."""
         reply = self._call(GET_DATA, _string(path) + b"\0", deadline_s)
         return self._one_buffer(reply)
 
@@ -126,7 +128,7 @@ class ZooKeeperClient(ClientSession):
         """The node's stat, or None when there is no such node."""
         try:
             reply = self._call(EXISTS, _string(path) + b"\0", deadline_s)
-        except Failed as error:
+        except OperationFailed as error:
             if error.code == NO_NODE:
                 return None
             raise
@@ -195,7 +197,7 @@ class ZooKeeperClient(ClientSession):
             return reply[16:]
         name = f"{_ERROR_NAMES.get(code, 'error')} ({code})"
         if code in _SURELY_NOT_DONE:
-            raise Failed(name, code)
+            raise OperationFailed(name, code)
         raise self._break(name, code)
 
     def _send(self, packet: bytes, deadline: float) -> None:
@@ -203,7 +205,7 @@ class ZooKeeperClient(ClientSession):
             self._connection.settimeout(max(0.001, deadline - time.monotonic()))
             self._connection.sendall(struct.pack(">i", len(packet)) + packet)
         except (OSError, EOFError) as error:
-            raise self._break(f"sending: {in_words(error)}") from None
+            raise self._break(f"sending: {describe_error(error)}") from None
 
     def _receive(self, deadline: float) -> bytes:
         (length,) = struct.unpack(">i", self._take(4, deadline))
@@ -220,7 +222,7 @@ class ZooKeeperClient(ClientSession):
                 self._connection.settimeout(left)
                 data = self._connection.recv(65536)
             except (OSError, EOFError) as error:
-                raise self._break(f"waiting for the answer: {in_words(error)}") from None
+                raise self._break(f"waiting for the answer: {describe_error(error)}") from None
             if not data:
                 raise self._break("the server closed the connection")
             self._buffer += data
@@ -238,7 +240,7 @@ class ZooKeeperClient(ClientSession):
 def four_letter_word(connection: SocketLike, word: str, deadline_s: float = 5.0) -> str:
     """Send `word` ("ruok", "srvr", "mntr") and return the whole answer.  Takes ownership of `connection`.
 
-    Raises `Failed` when the answer does not end in time, or the connection is lost.
+    Raises `OperationFailed` when the answer does not end in time, or the connection is lost.
     """
     deadline = time.monotonic() + deadline_s
     answer = bytearray()
@@ -248,7 +250,7 @@ def four_letter_word(connection: SocketLike, word: str, deadline_s: float = 5.0)
         while True:
             left = deadline - time.monotonic()
             if left <= 0 or len(answer) > FOUR_LETTER_BYTES_MAX:
-                raise Failed(f"{word}: no end of the answer after {deadline_s} s and {len(answer)} bytes")
+                raise OperationFailed(f"{word}: no end of the answer after {deadline_s} s and {len(answer)} bytes")
             connection.settimeout(left)
             data = connection.recv(65536)
             if not data:
@@ -257,9 +259,9 @@ def four_letter_word(connection: SocketLike, word: str, deadline_s: float = 5.0)
     except (OSError, EOFError) as error:
         if answer.endswith((b"\n", b"imok")):  # ZooKeeper closes at once after its answer, now and then with a reset
             return answer.decode("utf-8", "replace")
-        raise Failed(f"{word}: {in_words(error)}") from None
+        raise OperationFailed(f"{word}: {describe_error(error)}") from None
     finally:
-        hang_up(connection)
+        disconnect(connection)
 
 
 def _string(text: str) -> bytes:
@@ -325,7 +327,7 @@ class ZooKeeperRegisters:
     def read(self, value: int) -> int | None:
         try:
             return int(self._client.get_data(path_of(value)))
-        except Failed as error:
+        except OperationFailed as error:
             if error.code == NO_NODE:
                 return None
             raise
@@ -334,7 +336,7 @@ class ZooKeeperRegisters:
         self._client.sync(ROOT, deadline_s)
         try:
             names = self._client.get_children(ROOT, deadline_s)
-        except Failed as error:
+        except OperationFailed as error:
             if error.code == NO_NODE:
                 return []
             raise
@@ -350,6 +352,6 @@ class ZooKeeperRegisters:
 def _make_root(client: ZooKeeperClient) -> None:
     try:
         client.create(ROOT, b"")
-    except Failed as error:
+    except OperationFailed as error:
         if error.code != NODE_EXISTS:
             raise

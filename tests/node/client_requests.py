@@ -28,7 +28,7 @@ def create(xid: int, path: str, data: bytes = b"") -> bytes:
 
 
 def session(servers: Servers, host: str) -> socket.socket:
-    connection = socket.create_connection((servers.places[host].address, servers.client_port), DEADLINE_S)
+    connection = socket.create_connection((servers.nodes[host].address, servers.client_port), DEADLINE_S)
     connection.sendall(frame(CONNECT))
     return connection
 

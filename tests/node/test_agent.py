@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from onethrone.node.agent.agent import Agent, EventsFile
 from onethrone.node.agent.journal import Journal, JournalStep, Start, digest, read, replay
@@ -92,13 +92,13 @@ def test_clients_are_told_what_zookeeper_tells_them(three: Servers) -> None:
             client.create(path + "/child", b"")
             assert client.get_children(path) == ["child"]
             client.ping()
-            with pytest.raises(Failed) as caught:
+            with pytest.raises(OperationFailed) as caught:
                 client.create(path, b"y")
             assert caught.value.code == packets.NODE_EXISTS
-            with pytest.raises(Failed) as caught:
+            with pytest.raises(OperationFailed) as caught:
                 client.create("/absent/child", b"y")
             assert caught.value.code == packets.NO_NODE
-            with pytest.raises(Failed) as caught:
+            with pytest.raises(OperationFailed) as caught:
                 client.get_data("/absent")
             assert caught.value.code == packets.NO_NODE
 
@@ -108,7 +108,7 @@ def frame(record: bytes) -> bytes:
 
 
 def raw(servers: Servers, host: str) -> socket.socket:
-    return socket.create_connection((servers.places[host].address, servers.client_port), DEADLINE_S)
+    return socket.create_connection((servers.nodes[host].address, servers.client_port), DEADLINE_S)
 
 
 def receive(connection: socket.socket, count: int) -> list[bytes]:
@@ -177,7 +177,7 @@ def test_four_letter_words_of_a_serving_ensemble(three: Servers) -> None:
     assert mntr["zk_peer_state"] == "leading - broadcast"
     assert (mntr["zk_learners"], mntr["zk_synced_followers"], mntr["zk_quorum_size"]) == ("2", "2", "3")
     conf = three.ask(follower, "conf").splitlines()
-    assert f"serverId={three.places[follower].sid}" in conf
+    assert f"serverId={three.nodes[follower].sid}" in conf
     assert conf[-1] == "version=0"
     assert json.loads(three.ask(leader, "clck")).keys() == {"monotonic_ns", "wall_ns"}
 
@@ -204,9 +204,9 @@ def test_a_lone_server_does_not_serve_and_says_so_and_its_clients_are_closed(thr
     for word in ("srvr", "stat", "mntr"):
         assert three.ask(leader, word) == "This ZooKeeper instance is not currently serving requests\n"
     assert three.ask(leader, "ruok") == "imok"
-    with pytest.raises(Unknown):
+    with pytest.raises(OutcomeUnknown):
         client.get_data("/")
-    with pytest.raises(Failed, match="no session"):
+    with pytest.raises(OperationFailed, match="no session"):
         three.client(leader)
     three.start(*followers)
     three.wait_until_all_serve()
@@ -232,7 +232,7 @@ def test_every_journal_repeats_step_by_step_across_crashes(three: Servers) -> No
         three.kill(host)
     for host in three.hosts:
         starts = steps = 0
-        for entry, effects in replay(read(str(Path(three.places[host].directory) / "journal.jsonl"))):
+        for entry, effects in replay(read(str(Path(three.nodes[host].directory) / "journal.jsonl"))):
             assert digest(effects) == entry.effects, entry
             starts += isinstance(entry, Start)
             steps += not isinstance(entry, Start)

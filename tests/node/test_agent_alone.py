@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from onethrone.harness.common.archive import build
-from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient, four_letter_word
 from onethrone.nemesis.injector import capabilities, linux
 from tests.support.addresses import network
@@ -49,7 +49,7 @@ class One:
     def ask(self, word: str) -> str:
         try:
             return four_letter_word(socket.create_connection(self.client, 20), word, 20)
-        except (OSError, Failed):
+        except (OSError, OperationFailed):
             return ""
 
     def wait_until_it_serves(self) -> None:
@@ -164,7 +164,7 @@ def test_a_write_that_fails_stops_the_server_at_once_with_10(one: One) -> None:
         one.wait_until_it_serves()
         done = 0
         client = ZooKeeperClient.connect(socket.create_connection(one.client, 20), DEADLINE_S)
-        with contextlib.suppress(Unknown):
+        with contextlib.suppress(OutcomeUnknown):
             for done in range(100):
                 client.create(f"/{done}", bytes(200))
         assert process.wait(DEADLINE_S) == 10

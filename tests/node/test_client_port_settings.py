@@ -50,7 +50,7 @@ def test_conf_prints_what_is_configured(one: Servers) -> None:
 
 
 def test_more_clients_than_maxclientcnxns_from_one_address_are_closed_and_others_are_not(one: Servers) -> None:
-    there = (one.places["n1"].address, one.client_port)
+    there = (one.nodes["n1"].address, one.client_port)
 
     def answer(connection: socket.socket) -> bytes:
         with contextlib.suppress(OSError):

@@ -107,7 +107,7 @@ class Watched:
     def _ask(self) -> None:
         while not self._over.is_set():
             for host in self.hosts:
-                address = (self.servers.places[host].address, self.servers.client_port)
+                address = (self.servers.nodes[host].address, self.servers.client_port)
                 with socket.create_connection(address, DEADLINE_S) as connection:
                     took_s = cpu_until_answer_s(self.servers.pid(host), connection, b"ruok")
                     assert connection.recv(4) == b"imok"
@@ -181,7 +181,7 @@ class Observer:
     """A stranger who has registered with the leader as an observer."""
 
     def __init__(self, servers: Servers, leader: str) -> None:
-        address = (servers.places[leader].address, SETTINGS.quorum_port)
+        address = (servers.nodes[leader].address, SETTINGS.quorum_port)
         self.socket = socket.create_connection(address, DEADLINE_S)
         self.decoder = QuorumDecoder()
         self.heard: list[QuorumPacket] = []
@@ -232,7 +232,7 @@ def test_a_burst_of_forwarded_requests_delays_nobody_and_shares_its_syncs(three:
 def test_strangers_who_all_ask_for_a_snapshot_cost_nobody_anything(three: Servers) -> None:
     """100 observers outside the configuration, who never read the 8 MB that each asks for."""
     leader = three.wait_until_all_serve()
-    address = (three.places[leader].address, SETTINGS.quorum_port)
+    address = (three.nodes[leader].address, SETTINGS.quorum_port)
     for number in range(8):
         with session(three, leader) as connection:
             connection.sendall(create(0, f"/{number}", bytes(1_000_000)))
@@ -274,7 +274,7 @@ def test_a_leader_that_is_killed_in_a_burst_comes_back_with_what_it_had_acknowle
 
 def test_10_000_bad_connections_add_a_few_lines_to_the_log_and_nothing_to_the_journal(three: Servers) -> None:
     leader = three.wait_until_all_serve()
-    address = (three.places[leader].address, SETTINGS.election_port)
+    address = (three.nodes[leader].address, SETTINGS.election_port)
     journal = three.directories[leader] / "journal.jsonl"
     before, began = three.log(leader), time.monotonic()
     accepted = journal.read_text().count('"Accepted"')
@@ -304,7 +304,7 @@ def test_long_notifications_are_journaled_in_part_and_repeat(three: Servers) -> 
     sid = 99
     vote = Notification(0, sid, 0, 1, 0, 2, "\0" * 500_000)
     marker = Notification(0, sid, 0x7777, 1, 0, 2, "")
-    with socket.create_connection((three.places[leader].address, SETTINGS.election_port), DEADLINE_S) as stranger:
+    with socket.create_connection((three.nodes[leader].address, SETTINGS.election_port), DEADLINE_S) as stranger:
         stranger.sendall(encode(InitialMessage(V1, sid, (("127.0.0.1", 3888),))))
         before = journal.stat().st_size
         for message in (*[vote] * 20, marker):

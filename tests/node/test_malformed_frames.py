@@ -170,9 +170,9 @@ def test_malformed_frames_end_their_connection_with_a_line_or_count_and_disturb_
 ) -> None:
     global own_sid  # noqa: PLW0603 - the frame makers are plain functions
     leader = servers.wait_until_all_serve()
-    own_sid = servers.places[leader].sid
+    own_sid = servers.nodes[leader].sid
     numbers = {"election": SETTINGS.election_port, "quorum": SETTINGS.quorum_port, "client": SETTINGS.client_port}
-    address = (servers.places[leader].address, numbers[port])
+    address = (servers.nodes[leader].address, numbers[port])
     pid = servers.processes[leader].pid
 
     def attack(frames: int) -> int:

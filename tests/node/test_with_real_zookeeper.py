@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.harness.workloads.base import Unknown
+from onethrone.harness.workloads.base import OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.support.ensembles import SETTINGS, Servers
 
@@ -130,7 +130,7 @@ def test_what_only_a_dead_leader_had_logged_is_taken_back(
             wait_for_one_history(servers, servers.hosts)
             for follower in ("n1", "n2"):
                 servers.kill(follower, signal.SIGSTOP)
-            with pytest.raises(Unknown):
+            with pytest.raises(OutcomeUnknown):
                 client.create("/logged-by-n3-alone", b"", deadline_s=0.5)
             servers.wait_for("the leader's log to have it", is_logged)
         for host in servers.hosts:
@@ -185,7 +185,7 @@ def states(servers: Servers, host: str) -> list[dict[str, Any]]:
 
 def follows(servers: Servers, ours: str, leader: str) -> None:
     """Our events say that we follow that leader in broadcast, elected by votes that ZooKeeper cast."""
-    sid = servers.places[leader].sid
+    sid = servers.nodes[leader].sid
     last = states(servers, ours)[-1]
     assert (last["role"], last["phase"], last["leader"]) == ("FOLLOWING", "broadcast", sid)
     votes = last_election(servers, ours)

@@ -22,7 +22,7 @@ from onethrone.harness import HarnessError
 from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Command, Ensemble, Place, ProcessStarted, ProcessStopped, Said, System
+from onethrone.harness.systems.base import Command, Ensemble, Node, ProcessStarted, ProcessStopped, StateReport, System
 from onethrone.harness.systems.etcd.system import EtcdSettings
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.workloads.base import ClientError, SocketLike
@@ -61,16 +61,16 @@ class Servers:
     ) -> None:
         """`where` gives a server's address, and its directory as it is seen there."""
         self.hosts = tuple(systems_by_host)
-        self.places = {host: Place(host, sid, *where(host, sid)) for sid, host in enumerate(self.hosts, 1)}
+        self.nodes = {host: Node(host, sid, *where(host, sid)) for sid, host in enumerate(self.hosts, 1)}
         self.client_port = settings.client_port
-        ensemble = Ensemble(self.places, observers)
+        ensemble = Ensemble(self.nodes, observers)
         self.systems: dict[str, System] = {
-            host: registry.make(name, settings, ensemble) for host, name in systems_by_host.items()
+            host: registry.create(name, settings, ensemble) for host, name in systems_by_host.items()
         }
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         for host in self.hosts:
             self.directories[host].mkdir(parents=True, exist_ok=True)
-            for path, content in self.systems[host].life().files(host).items():
+            for path, content in self.systems[host].lifecycle().files(host).items():
                 file = self.directories[host] / path
                 file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_bytes(content)
@@ -78,7 +78,7 @@ class Servers:
     def start(self, *hosts: str) -> None:
         """Start these servers, or all of them; does not wait for anything."""
         for host in hosts or self.hosts:
-            command = self.systems[host].life().command(host)
+            command = self.systems[host].lifecycle().command(host)
             with open(self.directories[host] / Path(command.output).name, "ab") as output:
                 self.processes[host] = subprocess.Popen(
                     self.argv(host, command),
@@ -114,7 +114,7 @@ class Servers:
         return self.connect_to(host, self.client_port, deadline_s)
 
     def connect_to(self, host: str, port: int, deadline_s: float = 10.0) -> SocketLike:
-        return socket.create_connection((self.places[host].address, port), timeout=deadline_s)
+        return socket.create_connection((self.nodes[host].address, port), timeout=deadline_s)
 
     def client(self, host: str, deadline_s: float = 20.0) -> ZooKeeperClient:
         return ZooKeeperClient.connect(self.connect(host), deadline_s)
@@ -166,24 +166,26 @@ class Servers:
 
     def log(self, host: str) -> str:
         """Everything the server wrote to its stdout and stderr."""
-        path = self.directories[host] / Path(self.systems[host].life().command(host).output).name
+        path = self.directories[host] / Path(self.systems[host].lifecycle().command(host).output).name
         return path.read_text(errors="replace") if path.exists() else ""
 
     def events(self, host: str) -> list[dict[str, Any]]:
         """What the server has said so far, as ops, each with its time by the host's clock that it read."""
         system = self.systems[host]
-        follow = system.follow(host)
+        follow = system.log_parser(host)
         path = self.directories[host] / follow.path
         lines = path.read_text(errors="replace").splitlines() if path.exists() else []
-        statements = [statement for line in lines for statement in follow.read(line)]
+        statements = [statement for line in lines for statement in follow.parse(line)]
         return [
-            self._event(host, said) for said in statements if isinstance(said, Said | ProcessStarted | ProcessStopped)
+            self._event(host, said)
+            for said in statements
+            if isinstance(said, StateReport | ProcessStarted | ProcessStopped)
         ]
 
-    def _event(self, host: str, said: Said | ProcessStarted | ProcessStopped) -> dict[str, Any]:
-        sid_of = {self.systems[name].identity(name): place.sid for name, place in self.places.items()}
-        value = said.value(self.places[host].sid, sid_of) if isinstance(said, Said) else said.more
-        f = {Said: "state", ProcessStarted: "started", ProcessStopped: "stopped"}[type(said)]
+    def _event(self, host: str, said: StateReport | ProcessStarted | ProcessStopped) -> dict[str, Any]:
+        sid_of = {self.systems[name].identity(name): place.sid for name, place in self.nodes.items()}
+        value = said.value(self.nodes[host].sid, sid_of) if isinstance(said, StateReport) else said.extra
+        f = {StateReport: "state", ProcessStarted: "started", ProcessStopped: "stopped"}[type(said)]
         at = {"host_time": said.at.host_ns, "wall_ns": said.at.wall_ns}
         return {"f": f, "value": value} | {clock: ns for clock, ns in at.items() if ns is not None}
 
@@ -238,7 +240,7 @@ class LabServers(Servers):
         return self.connect_to(host, self.client_port, deadline_s)
 
     def connect_to(self, host: str, port: int, deadline_s: float = 10.0) -> SocketLike:
-        return self._remotes[host].forward(self.places[host].address, port, deadline_s)
+        return self._remotes[host].forward(self.nodes[host].address, port, deadline_s)
 
 
 def _is_stopped(pid: int) -> bool:

@@ -13,16 +13,16 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness.systems.base import (
-    Claim,
     Command,
     Ensemble,
     HostTime,
     ProcessStarted,
     Profile,
-    Said,
+    PromiseClaim,
     ServerPort,
-    Statement,
-    Unreadable,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
 )
 
 SERVER = Path(__file__).with_name("claimant_server.py")
@@ -39,17 +39,17 @@ class Claimant:
 
     def __init__(self, settings: ClaimantSettings, ensemble: Ensemble) -> None:
         self._settings = settings
-        self._places = ensemble.places
+        self._nodes = ensemble.nodes
 
     def profile(self) -> Profile:
         return Profile(
             "claimant",
             (
-                Claim("unique-leader"),
-                Claim("convergence", "within", 6.0, "five times the longest silence"),
-                Claim("stepping-down", "within", 2.5, "the silence, a beat, and two seconds for a busy host"),
-                Claim("evidence", "reported", why="it does not name its voters"),
-                Claim("epochs", "reported", why="it does not say what is on its disk"),
+                PromiseClaim("unique-leader"),
+                PromiseClaim("convergence", "within", 6.0, "five times the longest silence"),
+                PromiseClaim("stepping-down", "within", 2.5, "the silence, a beat, and two seconds for a busy host"),
+                PromiseClaim("evidence", "reported", why="it does not name its voters"),
+                PromiseClaim("epochs", "reported", why="it does not say what is on its disk"),
             ),
             detect_s=1.2,
             epoch_word="term",
@@ -59,16 +59,16 @@ class Claimant:
     def identity(self, host: str) -> str:
         return f"claimant-of-{host}"
 
-    def follow(self, host: str) -> ClaimantEvents:
+    def log_parser(self, host: str) -> ClaimantEvents:
         return ClaimantEvents()
 
     def clients(self) -> None:
         return None
 
-    def cannot(self, host: str) -> Mapping[str, str]:
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {"clock": "its events are dated by the clock that would be bent"}
 
-    def life(self) -> Claimant:
+    def lifecycle(self) -> Claimant:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
@@ -78,8 +78,8 @@ class Claimant:
         return {SERVER.name: SERVER.read_bytes()}
 
     def command(self, host: str) -> Command:
-        directory = self._places[host].directory
-        peers = [f"{self.identity(name)}={place.address}" for name, place in self._places.items()]
+        directory = self._nodes[host].directory
+        peers = [f"{self.identity(name)}={place.address}" for name, place in self._nodes.items()]
         votes = self._settings.votes or len(peers) // 2 + 1
         words = (self.identity(host), str(self._settings.port), str(votes), *peers)
         return Command(("python3", f"{directory}/{SERVER.name}", *words), directory, f"{directory}/server.log")
@@ -96,11 +96,11 @@ class Event(msgspec.Struct):
 class ClaimantEvents:
     path = "events.jsonl"
 
-    def read(self, line: str) -> Iterator[Statement]:
+    def parse(self, line: str) -> Iterator[ServerReport]:
         try:
             event = msgspec.json.decode(line, type=Event)
         except msgspec.MsgspecError as error:
-            yield Unreadable(line[:500], str(error))
+            yield UnreadableLine(line[:500], str(error))
             return
         at = HostTime(event.at)
         if event.started:
@@ -108,4 +108,4 @@ class ClaimantEvents:
         else:
             leads = event.role == "LEADING"
             serving = event.role != "LOOKING"
-            yield Said(at, event.role, event.leader, event.term if serving else None, leads, serving)
+            yield StateReport(at, event.role, event.leader, event.term if serving else None, leads, serving)

@@ -34,16 +34,16 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from onethrone.harness.systems.base import (
-    Complaint,
     GrantedEpoch,
-    GroupMade,
+    GroupCreated,
     HostTime,
     ProcessStarted,
+    ReportedError,
     Role,
-    Said,
-    Statement,
+    ServerReport,
+    StateReport,
 )
-from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.error_signatures import LENGTH_MAX, SignatureLimiter, without_numbers
 
 LOG = "server.log"
 LINE_MAX = 500
@@ -89,10 +89,10 @@ class RabbitLog:
         self._queues: dict[str, _Queue] = {}
         self._complained = ("", "")
         """Time and process of the last complaint: of one that has many lines, each begins with them."""
-        self._signatures = Signatures()
+        self._signatures = SignatureLimiter()
 
-    def read(self, line: str) -> Iterator[Statement]:
-        """See `harness.systems.base.Follow`."""
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        """See `harness.systems.base.LogParser`."""
         found = _LINE.match(line)
         if found is None:
             return
@@ -102,16 +102,16 @@ class RabbitLog:
             self._complained = stamp, process
             signature = without_numbers(text)[:LENGTH_MAX]
             if self._signatures.admit(signature):
-                yield Complaint(at, signature, line[:LINE_MAX])
+                yield ReportedError(at, signature, line[:LINE_MAX])
         if starts := _STARTS.match(text):
             self._queues.clear()
             yield ProcessStarted(at, {"version": starts[1]})
         elif of_queue := _QUEUE.match(text):
             yield from self._of_queue(at, *of_queue.groups())
 
-    def _of_queue(self, at: HostTime, name: str, text: str) -> Iterator[Statement]:
+    def _of_queue(self, at: HostTime, name: str, text: str) -> Iterator[ServerReport]:
         if name not in self._queues:
-            yield GroupMade(name, self._members)
+            yield GroupCreated(name, self._members)
         queue = self._queues.setdefault(name, _Queue())
         stored = queue.votes is not None
         if queue.votes is not None:
@@ -120,7 +120,7 @@ class RabbitLog:
             leads = queue.role == "LEADING"
             more = {"reason": text} | ({} if queue.term is None else {"accepted_epoch": queue.term})
             epoch = queue.term if leads else None
-            yield Said(at, queue.role, queue.leader, epoch, leads, None, more, queue.granted, name)
+            yield StateReport(at, queue.role, queue.leader, epoch, leads, None, more, queue.granted, name)
 
     def _heard(self, queue: _Queue, text: str) -> bool:
         """Takes what a line says of a queue; whether that is worth a statement."""

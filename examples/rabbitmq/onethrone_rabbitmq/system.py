@@ -21,7 +21,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems.base import Claim, Command, Ensemble, EventLines, Profile, ServerPort
+from onethrone.harness.systems.base import Command, Ensemble, EventLines, Profile, PromiseClaim, ServerPort
 from onethrone_rabbitmq.log import LOG, RabbitLog
 
 PROGRAMS = "/usr/lib/rabbitmq/bin"
@@ -79,17 +79,21 @@ class RabbitMQ:
 
     def __init__(self, settings: RabbitSettings, ensemble: Ensemble) -> None:
         self._settings = settings
-        self._places = ensemble.places
+        self._nodes = ensemble.nodes
 
     def profile(self) -> Profile:
         tick_s = self._settings.net_ticktime_s
         return Profile(
             "rabbitmq",
             (
-                Claim("convergence", "within", 2 * tick_s + 10, "2 * net_ticktime + 10 s"),
-                Claim("stepping-down", "reported", tick_s, why="a leader leads on until it hears of a later term"),
-                Claim("evidence", "reported", why="a leader counts its voters, and does not name them"),
-                Claim("leader-history", "reported", why="its log does not say how long the voters' histories are"),
+                PromiseClaim("convergence", "within", 2 * tick_s + 10, "2 * net_ticktime + 10 s"),
+                PromiseClaim(
+                    "stepping-down", "reported", tick_s, why="a leader leads on until it hears of a later term"
+                ),
+                PromiseClaim("evidence", "reported", why="a leader counts its voters, and does not name them"),
+                PromiseClaim(
+                    "leader-history", "reported", why="its log does not say how long the voters' histories are"
+                ),
             ),
             detect_s=tick_s,
             boot_s=BOOT_S,
@@ -104,38 +108,38 @@ class RabbitMQ:
         )
 
     def identity(self, host: str) -> str:
-        return f"rabbit@{self._places[host].address}"
+        return f"rabbit@{self._nodes[host].address}"
 
-    def follow(self, host: str) -> RabbitLog:
-        return RabbitLog(self.identity(host), [self.identity(name) for name in self._places])
+    def log_parser(self, host: str) -> RabbitLog:
+        return RabbitLog(self.identity(host), [self.identity(name) for name in self._nodes])
 
     def clients(self) -> None:
         return None
 
-    def cannot(self, host: str) -> Mapping[str, str]:
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {}
 
     def with_one_group(self) -> RabbitSettings:
-        """See `harness.systems.base.Grouped`."""
+        """See `harness.systems.base.SupportsSingleGroup`."""
         return msgspec.structs.replace(self._settings, queues=1)
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.Eventful`."""
+        """See `harness.systems.base.SupportsTriggers`."""
         return EVENT_LINES
 
-    def life(self) -> RabbitMQ:
+    def lifecycle(self) -> RabbitMQ:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
         return ("rabbitmq.conf", LOG)
 
-    def data(self, host: str) -> str:
+    def data_dir(self, host: str) -> str:
         return "data"
 
     def files(self, host: str) -> dict[str, bytes]:
         nodes = [
             f"cluster_formation.classic_config.nodes.{place.sid} = {self.identity(name)}\n"
-            for name, place in self._places.items()
+            for name, place in self._nodes.items()
         ]
         conf = f"""\
 listeners.tcp.local = 127.0.0.1:{CLIENT_PORT}
@@ -149,18 +153,18 @@ cluster_formation.discovery_retry_interval = 100
         return {"rabbitmq.conf": conf.encode()}
 
     def command(self, host: str) -> Command:
-        directory = self._places[host].directory
+        directory = self._nodes[host].directory
         argv = ("sh", "-c", _START, f"{PROGRAMS}/rabbitmq-server")
         unicode = "-eval io:setopts(user,[{encoding,unicode}])"  # by default the log is Latin-1, which nobody reads
         return Command(argv, directory, f"{directory}/{LOG}", self._environment(host) | {"ERL_AFLAGS": unicode})
 
     def prepare(self, host: str) -> Sequence[str]:
-        """See `harness.systems.base.Prepared`."""
+        """See `harness.systems.base.SupportsPrepare`."""
         script = _MAKE_QUEUES.format(
-            log=f"{self._places[host].directory}/{LOG}",
+            log=f"{self._nodes[host].directory}/{LOG}",
             programs=PROGRAMS,
             node=self.identity(host),
-            servers=len(self._places),
+            servers=len(self._nodes),
             queues=self._settings.queues,
         )
         environment = (f"{name}={value}" for name, value in self._environment(host).items())
@@ -168,7 +172,7 @@ cluster_formation.discovery_retry_interval = 100
 
     def _environment(self, host: str) -> dict[str, str]:
         """For the server, and for the commands that ask it."""
-        directory = self._places[host].directory
+        directory = self._nodes[host].directory
         return {
             "HOME": directory,
             "RABBITMQ_ERLANG_COOKIE": "onethrone",
@@ -177,7 +181,7 @@ cluster_formation.discovery_retry_interval = 100
             "RABBITMQ_CONF_ENV_FILE": f"{directory}/none",
             "RABBITMQ_CONFIG_FILE": f"{directory}/rabbitmq.conf",
             "RABBITMQ_ENABLED_PLUGINS_FILE": f"{directory}/none",
-            "RABBITMQ_MNESIA_BASE": f"{directory}/{self.data(host)}",
+            "RABBITMQ_MNESIA_BASE": f"{directory}/{self.data_dir(host)}",
             "RABBITMQ_LOG_BASE": directory,
             "RABBITMQ_LOGS": "-",
             "RUNNING_UNDER_SYSTEMD": "true",  # else a shell would stay between us and the server

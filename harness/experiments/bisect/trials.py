@@ -31,7 +31,7 @@ PLAN, SCHEDULE = "plan.toml", "schedule.json"
 
 def of_release(plan: Plan, version: str) -> Plan:
     """The plan of a run with this release.  Raises UsageError."""
-    settings = registry.of_release(plan.system_settings, plan.system, version)
+    settings = registry.with_version(plan.system_settings, plan.system, version)
     return checks.check(plan.replace(name=version, system_settings=settings), "")
 
 

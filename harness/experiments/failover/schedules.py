@@ -55,7 +55,7 @@ def check_faults(plan: Plan, words: Sequence[str]) -> None:
         if word not in faults():
             raise UsageError(f"there is no {word!r}{did_you_mean(word, faults())}", where="--faults")
         for host in host_names(plan):
-            if why := system_of(plan).cannot(host).get(faults()[word].kind):
+            if why := system_of(plan).unsupported_faults(host).get(faults()[word].kind):
                 raise UsageError(f"{word}: {why}", where="--faults")
         for why in over_limits(plan, _schedule([word], 0, len(host_names(plan)), for_s=1.0)).values():
             remedy = "Leave this fault out, or change the limits (--max-down, --never)."

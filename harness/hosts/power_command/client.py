@@ -55,7 +55,7 @@ def capabilities(power_command: PowerCommand | None, host: str) -> dict[str, str
             found = status(power_command, host)
             reason = "" if found == RUNNING else f"it is {found}"
         except HostError as error:
-            reason = error.what
+            reason = error.message
     capabilities = power_command.capabilities if power_command is not None else ()
     of_others = reason or "only a host with a kernel of its own can lose its power (vms:3)"
     return {
@@ -104,7 +104,7 @@ class PowerController:
         try:
             found = status(self._outside, host)
         except HostError as error:
-            found = f"in an unknown state ({error.what})"
+            found = f"in an unknown state ({error.message})"
         return "" if found == RUNNING else f"{host} is still {found}: run `{_shown(self._outside, word, host)}`"
 
     def do(self, word: str, host: str) -> None:

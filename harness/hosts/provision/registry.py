@@ -20,7 +20,7 @@ from functools import cache
 from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
 
-from onethrone.harness import UsageError, unexpected
+from onethrone.harness import UsageError, describe_unexpected
 from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Provisioner, SupportsBuild, refuse_missing
 
 GROUP = "onethrone.hosts"
@@ -109,7 +109,7 @@ def _load(found: EntryPoint) -> Provisioner:
         loaded: Provisioner = found.load()
     except Exception as error:  # a package of somebody else's: whatever it raises is a reason why it cannot be used
         raise UsageError(
-            f"{found.value}, which makes {found.name} hosts, cannot be loaded: {unexpected(error)}",
+            f"{found.value}, which makes {found.name} hosts, cannot be loaded: {describe_unexpected(error)}",
             remedy="Repair or uninstall the package that declares it.",
         ) from error
     if loaded.scheme != found.name:

@@ -37,8 +37,16 @@ from datetime import datetime
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.systems.base import Complaint, HostTime, ProcessStarted, Role, Said, Statement, Unreadable
-from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.base import (
+    HostTime,
+    ProcessStarted,
+    ReportedError,
+    Role,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
+)
+from onethrone.harness.systems.error_signatures import LENGTH_MAX, SignatureLimiter, without_numbers
 
 LOG = "server.log"
 LINE_MAX = 500
@@ -73,10 +81,10 @@ class EtcdLog:
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
         self._said: tuple[Role, str | None, int | None] | None = None
-        self._signatures = Signatures()
+        self._signatures = SignatureLimiter()
 
-    def read(self, line: str) -> Iterator[Statement]:
-        """See `harness.systems.base.Follow`."""
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        """See `harness.systems.base.LogParser`."""
         if not line.startswith("{"):
             if _DIED.match(line):
                 yield from self._complaint(line.strip(), line)
@@ -85,7 +93,7 @@ class EtcdLog:
             logged = _decoder.decode(line)
             self._at = HostTime(wall_ns=_wall_ns(logged.ts) + 500_000, error_ns=500_000)
         except JSON_ERRORS:
-            yield Unreadable(line[:LINE_MAX], "it is not a line of etcd's log")
+            yield UnreadableLine(line[:LINE_MAX], "it is not a line of etcd's log")
             return
         if logged.level in _COMPLAIN:
             yield from self._complaint(f"{logged.msg}: {logged.error}" if logged.error else logged.msg, line)
@@ -99,12 +107,12 @@ class EtcdLog:
             role, leader, term = said
             leads = role == "LEADING"
             more = {"reason": logged.msg} | ({"accepted_epoch": term} if leads else {})
-            yield Said(self._at, role, leader, term, leads, None, more)
+            yield StateReport(self._at, role, leader, term, leads, None, more)
 
-    def _complaint(self, what: str, line: str) -> Iterator[Complaint]:
+    def _complaint(self, what: str, line: str) -> Iterator[ReportedError]:
         signature = without_numbers(what)[:LENGTH_MAX]
         if self._signatures.admit(signature):
-            yield Complaint(self._at, signature, line[:LINE_MAX])
+            yield ReportedError(self._at, signature, line[:LINE_MAX])
 
 
 def _statement(message: str, follows: bool) -> tuple[Role, str | None, int | None] | None:

@@ -19,15 +19,15 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness.systems.base import (
-    Claim,
     Command,
     Ensemble,
     EventLines,
     HostTime,
-    Place,
+    Node,
     Profile,
-    Said,
+    PromiseClaim,
     ServerPort,
+    StateReport,
 )
 from onethrone.harness.systems.etcd.log import LOG, EtcdLog
 from onethrone.harness.workloads.base import Connect
@@ -73,7 +73,7 @@ class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     client_port: Port = 2379
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.Checked`."""
+        """See `harness.systems.base.SupportsValidation`."""
         found = []
         if self.election_ms < 5 * self.heartbeat_ms:
             found.append("election_ms is less than 5 * heartbeat_ms, which etcd refuses")
@@ -89,7 +89,7 @@ class Etcd:
 
     def __init__(self, settings: EtcdSettings, ensemble: Ensemble) -> None:
         self._settings = settings
-        self._places = ensemble.places
+        self._nodes = ensemble.nodes
 
     def profile(self) -> Profile:
         election_s = self._settings.election_ms / 1000
@@ -97,12 +97,12 @@ class Etcd:
         return Profile(
             "etcd",
             (
-                Claim(
+                PromiseClaim(
                     "convergence", "within", 10 * election_s + 1, "2 election time-outs, 4 rounds of 2 more, and 1 s"
                 ),
-                Claim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
-                Claim("evidence", "reported", why=no_zab),
-                Claim("leader-history", "reported", why=no_zab),
+                PromiseClaim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
+                PromiseClaim("evidence", "reported", why=no_zab),
+                PromiseClaim("leader-history", "reported", why=no_zab),
             ),
             detect_s=2 * election_s,
             epoch_word="term",
@@ -115,37 +115,37 @@ class Etcd:
 
     def identity(self, host: str) -> str:
         """The member's id: a hash of its URL and the cluster's token, as etcd makes it for the first members."""
-        made_of = f"{self._peer_url(self._places[host])}{TOKEN}".encode()
+        made_of = f"{self._peer_url(self._nodes[host])}{TOKEN}".encode()
         return f"{int.from_bytes(hashlib.sha1(made_of).digest()[:8]):x}"
 
-    def follow(self, host: str) -> EtcdLog:
+    def log_parser(self, host: str) -> EtcdLog:
         return EtcdLog()
 
     def clients(self) -> EtcdClients:
         return EtcdClients(self._settings.client_port)
 
-    def status(self, host: str, connect: Connect, deadline_s: float) -> list[Said]:
-        """See `harness.systems.base.WithStatus`.  The answer's term is left out: it may be that of another leader."""
+    def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
+        """See `harness.systems.base.SupportsStatus`.  The answer's term is left out: it may be that of another leader."""
         answer = EtcdRegisters(connect(self._settings.client_port), deadline_s).status()
         own, leader = int(answer["header"]["member_id"]), int(answer.get("leader", 0))
         if not leader:
-            return [Said(HostTime(), "LOOKING")]
-        return [Said(HostTime(), "LEADING" if leader == own else "FOLLOWING", f"{leader:x}")]
+            return [StateReport(HostTime(), "LOOKING")]
+        return [StateReport(HostTime(), "LEADING" if leader == own else "FOLLOWING", f"{leader:x}")]
 
-    def cannot(self, host: str) -> Mapping[str, str]:
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {"clock": "a Go program reads the clock without the C library, so it cannot be bent for etcd alone"}
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.Eventful`."""
+        """See `harness.systems.base.SupportsTriggers`."""
         return EVENT_LINES
 
-    def life(self) -> Etcd:
+    def lifecycle(self) -> Etcd:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
         return (LOG,)
 
-    def data(self, host: str) -> str:
+    def data_dir(self, host: str) -> str:
         return "data"
 
     def files(self, host: str) -> dict[str, bytes]:
@@ -153,12 +153,12 @@ class Etcd:
 
     def step_down(self, host: str) -> list[str]:
         """etcd wants to know the successor: it is the next server.  A leader that cannot reach it keeps the lead."""
-        hosts = list(self._places)
+        hosts = list(self._nodes)
         successor = self.identity(hosts[(hosts.index(host) + 1) % len(hosts)])
-        return ["python3", "-c", _TRANSFER, self._client_address(self._places[host]), str(int(successor, 16))]
+        return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host]), str(int(successor, 16))]
 
     def command(self, host: str) -> Command:
-        place, settings = self._places[host], self._settings
+        place, settings = self._nodes[host], self._settings
         client_url = f"http://{self._client_address(place)}"
         options = {
             "name": host,
@@ -167,7 +167,7 @@ class Etcd:
             "initial-advertise-peer-urls": self._peer_url(place),
             "listen-client-urls": client_url,
             "advertise-client-urls": client_url,
-            "initial-cluster": ",".join(f"{name}={self._peer_url(other)}" for name, other in self._places.items()),
+            "initial-cluster": ",".join(f"{name}={self._peer_url(other)}" for name, other in self._nodes.items()),
             "initial-cluster-token": TOKEN,
             "heartbeat-interval": settings.heartbeat_ms,
             "election-timeout": settings.election_ms,
@@ -178,11 +178,11 @@ class Etcd:
         argv = ("etcd", *(f"--{name}={value}" for name, value in options.items()))
         return Command(argv, place.directory, f"{place.directory}/{LOG}")
 
-    def _client_address(self, place: Place) -> str:
+    def _client_address(self, place: Node) -> str:
         """Where several servers share a host's ports, each is on a loopback address of its own."""
         address = place.address if place.address.startswith("127.") else "127.0.0.1"
         return f"{address}:{self._settings.client_port}"
 
-    def _peer_url(self, place: Place) -> str:
+    def _peer_url(self, place: Node) -> str:
         address = f"[{place.address}]" if ":" in place.address else place.address or place.host
         return f"http://{address}:{self._settings.peer_port}"

@@ -35,17 +35,17 @@ from datetime import UTC, datetime
 from typing import Any
 
 from onethrone.harness.systems.base import (
-    Complaint,
     GrantedEpoch,
-    GroupMade,
+    GroupCreated,
     HostTime,
     ProcessStarted,
+    ReportedError,
     Role,
-    Said,
-    Statement,
-    Unreadable,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
 )
-from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.error_signatures import LENGTH_MAX, SignatureLimiter, without_numbers
 
 LOG = "server.log"
 META = "_meta_"
@@ -96,37 +96,37 @@ class NatsLog:
         self._at = HostTime(wall_ns=0)
         """When the last line was logged."""
         self._groups: dict[str, _Group] = {}
-        self._signatures = Signatures()
+        self._signatures = SignatureLimiter()
 
-    def read(self, line: str) -> Iterator[Statement]:
-        """See `harness.systems.base.Follow`."""
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        """See `harness.systems.base.LogParser`."""
         found = _LINE.match(line)
         if found is None:
             if _DIED.match(line):
                 yield from self._complaint(line.strip(), line)
             elif _BEGINS.match(line):
-                yield Unreadable(line[:LINE_MAX], "it is not a line of a NATS server's log")
+                yield UnreadableLine(line[:LINE_MAX], "it is not a line of a NATS server's log")
             return
         stamp, level, text = found.groups()
         try:
             self._at = HostTime(wall_ns=_wall_ns(stamp), error_ns=1000)
         except ValueError:
-            yield Unreadable(line[:LINE_MAX], "it has no time")
+            yield UnreadableLine(line[:LINE_MAX], "it has no time")
             return
         if level in ("ERR", "FTL") and not _OF_CONNECTION.match(text):
             yield from self._complaint(text, line)
         if raft := _RAFT.match(text):
             yield from self._raft(*raft.groups())
         elif made := _GROUP_MADE.match(text):
-            yield GroupMade(made[1], made[2].split())
+            yield GroupCreated(made[1], made[2].split())
         elif text == "Starting nats-server":
             self._groups.clear()
             yield ProcessStarted(self._at)
 
-    def _raft(self, server: str, name: str, text: str) -> Iterator[Statement]:
+    def _raft(self, server: str, name: str, text: str) -> Iterator[ServerReport]:
         if text == "Started" or text.startswith("Started ("):  # newer releases add the size of the group
             if name == META:
-                yield GroupMade(name, tuple(self._sids))
+                yield GroupCreated(name, tuple(self._sids))
             self._groups[name] = _Group()
             yield self._said(name, text)
             return
@@ -134,7 +134,7 @@ class NatsLog:
         if _heard(group, server, text):
             yield self._said(name, text)
 
-    def _said(self, name: str, text: str) -> Said:
+    def _said(self, name: str, text: str) -> StateReport:
         group = self._groups[name]
         leads = group.role == "LEADING"
         more: dict[str, Any] = {"reason": text}
@@ -144,12 +144,12 @@ class NatsLog:
             votes = sorted(self._sids[peer] for peer in group.votes if peer in self._sids)
             more["evidence"] = {"votes": votes, "epoch_acks": votes}
         established = leads and group.term is not None
-        return Said(self._at, group.role, group.leader, group.term, established, None, more, group.granted, name)
+        return StateReport(self._at, group.role, group.leader, group.term, established, None, more, group.granted, name)
 
-    def _complaint(self, what: str, line: str) -> Iterator[Complaint]:
+    def _complaint(self, what: str, line: str) -> Iterator[ReportedError]:
         signature = without_numbers(what)[:LENGTH_MAX]
         if self._signatures.admit(signature):
-            yield Complaint(self._at, signature, line[:LINE_MAX])
+            yield ReportedError(self._at, signature, line[:LINE_MAX])
 
 
 def _heard(group: _Group, server: str, text: str) -> bool:

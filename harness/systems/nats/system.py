@@ -37,18 +37,18 @@ from msgspec import Meta
 from onethrone.harness import UsageError
 from onethrone.harness.systems import pypi
 from onethrone.harness.systems.base import (
-    Claim,
     Command,
-    Complaint,
     Ensemble,
     EventLines,
     HostTime,
-    Place,
+    Node,
     Profile,
+    PromiseClaim,
+    ReportedError,
     Role,
-    Said,
     ServerPort,
-    Stored,
+    StateReport,
+    StoredState,
 )
 from onethrone.harness.systems.nats import on_host, release, tap, vote_files
 from onethrone.harness.systems.nats.log import LOG, META, NatsLog
@@ -98,7 +98,7 @@ class NatsSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     client_port: Port = 4222
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.Checked`."""
+        """See `harness.systems.base.SupportsValidation`."""
         return ["client_port is the same as peer_port"] if self.peer_port == self.client_port else []
 
 
@@ -109,21 +109,25 @@ class Nats:
 
     def __init__(self, settings: NatsSettings, ensemble: Ensemble) -> None:
         self._settings = settings
-        self._places = ensemble.places
-        if 0 < len(ensemble.places) < settings.replicas:
-            raise UsageError(f"{settings.replicas} replicas of a stream need as many hosts, not {len(ensemble.places)}")
+        self._nodes = ensemble.nodes
+        if 0 < len(ensemble.nodes) < settings.replicas:
+            raise UsageError(f"{settings.replicas} replicas of a stream need as many hosts, not {len(ensemble.nodes)}")
         self._sha256 = release.sha256(settings.version)
-        self._files = {host: vote_files.VoteFiles(self.identity(host)) for host in ensemble.places}
+        self._files = {host: vote_files.VoteFiles(self.identity(host)) for host in ensemble.nodes}
 
     def profile(self) -> Profile:
         settings = self._settings
         claims = [
-            Claim("convergence", "within", 3 * ELECTION_S, "3 elections of 9 s each"),
-            Claim("stepping-down", "within", 2 * QUORUM_S + 1, "2 * 10 s + 1 s"),
-            Claim("leader-history", "reported", why="NATS's log does not say how long the voters' histories are"),
+            PromiseClaim("convergence", "within", 3 * ELECTION_S, "3 elections of 9 s each"),
+            PromiseClaim("stepping-down", "within", 2 * QUORUM_S + 1, "2 * 10 s + 1 s"),
+            PromiseClaim(
+                "leader-history", "reported", why="NATS's log does not say how long the voters' histories are"
+            ),
         ]
         if not release.at_least(settings.version, 2, 10):
-            claims.append(Claim("evidence", "reported", why="voters name the term before the one that they vote in"))
+            claims.append(
+                PromiseClaim("evidence", "reported", why="voters name the term before the one that they vote in")
+            )
         return Profile(
             "nats",
             claims,
@@ -143,14 +147,14 @@ class Nats:
         """The id of a server in its cluster: a hash of its name."""
         return "".join(_DIGITS[byte % 62] for byte in hashlib.sha256(host.encode()).digest()[:8])
 
-    def follow(self, host: str) -> NatsLog:
-        return NatsLog({self.identity(name): place.sid for name, place in self._places.items()})
+    def log_parser(self, host: str) -> NatsLog:
+        return NatsLog({self.identity(name): place.sid for name, place in self._nodes.items()})
 
     def clients(self) -> NatsClients:
         return NatsClients(self._settings.client_port, self._settings.streams)
 
-    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterator[Said]:
-        """See `harness.systems.base.WithStatus`.  Releases that do not name a stream's group answer only for `META`."""
+    def status(self, host: str, connect: Connect, deadline_s: float) -> Iterator[StateReport]:
+        """See `harness.systems.base.SupportsStatus`.  Releases that do not name a stream's group answer only for `META`."""
         session = NatsSession(connect(self._settings.client_port), SYSTEM_USER, deadline_s)
         answer = on_host.jetstream_status(session, deadline_s)
         accounts = answer.get("account_details", ())
@@ -160,31 +164,31 @@ class Nats:
             if group and cluster is not None:
                 leader = cluster.get("leader")
                 role: Role = "LOOKING" if not leader else "LEADING" if leader == host else "FOLLOWING"
-                yield Said(HostTime(), role, self.identity(leader) if leader else None, group=group)
+                yield StateReport(HostTime(), role, self.identity(leader) if leader else None, group=group)
 
-    def cannot(self, host: str) -> Mapping[str, str]:
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {"clock": "a Go program reads the clock without the C library, so it cannot be bent for NATS alone"}
 
     def releases(self) -> tuple[str, ...]:
-        """See `harness.systems.base.Released`."""
+        """See `harness.systems.base.Versioned`."""
         return (release.DEBIANS, *pypi.releases(release.PROJECT))
 
     def with_one_group(self) -> NatsSettings:
-        """See `harness.systems.base.Grouped`."""
+        """See `harness.systems.base.SupportsSingleGroup`."""
         return msgspec.structs.replace(self._settings, streams=1)
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.Eventful`."""
+        """See `harness.systems.base.SupportsTriggers`."""
         return EVENT_LINES
 
-    def life(self) -> Nats:
+    def lifecycle(self) -> Nats:
         release.program(self._settings.version)
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
         return ("nats.conf", LOG)
 
-    def data(self, host: str) -> str:
+    def data_dir(self, host: str) -> str:
         return "data"
 
     def files(self, host: str) -> dict[str, bytes]:
@@ -192,41 +196,41 @@ class Nats:
         return {"nats-server": program, "nats.conf": self._conf(host), **host_modules()}
 
     def command(self, host: str) -> Command:
-        directory = self._places[host].directory
+        directory = self._nodes[host].directory
         beside = (*self._module(host, tap), tap.FOLDER)
         argv = ("sh", "-c", _START, f"{directory}/nats-server", f"{directory}/nats.conf", *beside)
         # With more threads than processors to spare, a busy machine would make it elect for no other reason.
         return Command(argv, directory, f"{directory}/{LOG}", {"GOMAXPROCS": "1", "TZ": "UTC"})
 
-    def remains(self, host: str) -> str:
-        """See `harness.systems.base.Inspected`."""
+    def inspection_dir(self, host: str) -> str:
+        """See `harness.systems.base.SupportsInspection`."""
         return tap.FOLDER
 
-    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, Complaint]]:
+    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
         """Terms in which several servers sent messages as leaders.  Each counts for the first of them."""
-        host_of = {self.identity(host): host for host in self._places}
+        host_of = {self.identity(host): host for host in self._nodes}
         for group, term, leaders in tap.second_leaders(folders.values()):
             names = [host_of.get(leader, leader) for leader in leaders]
             line = f"{' and '.join(names)} sent messages as leaders of {group} in term {term}"
             if names[0] in folders:
-                yield names[0], Complaint(None, SECOND_LEADER, line)
+                yield names[0], ReportedError(None, SECOND_LEADER, line)
 
     def prepare(self, host: str) -> Sequence[str]:
-        """See `harness.systems.base.Prepared`."""
+        """See `harness.systems.base.SupportsPrepare`."""
         return self._on_host(host, "streams", str(self._settings.streams), str(self._settings.replicas))
 
     def step_down(self, host: str) -> Sequence[str]:
-        """See `harness.systems.base.Asked`."""
+        """See `harness.systems.base.SupportsStepDown`."""
         return self._on_host(host, "step-down")
 
-    def disk(self, host: str) -> tuple[str, ...]:
-        return (f"{self.data(host)}/{vote_files.FOLDER}/*/{vote_files.NAME}",)
+    def state_files(self, host: str) -> tuple[str, ...]:
+        return (f"{self.data_dir(host)}/{vote_files.FOLDER}/*/{vote_files.NAME}",)
 
-    def stored(self, host: str, files: Mapping[str, bytes]) -> Iterator[Stored]:
+    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
         return self._files[host].left(files)
 
-    def changed(self, host: str, files: Mapping[str, bytes]) -> Iterator[Stored]:
-        """See `harness.systems.base.WatchedDisk`."""
+    def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
+        """See `harness.systems.base.SupportsLiveStoredState`."""
         return self._files[host].changed(files)
 
     def _on_host(self, host: str, *words: str) -> Sequence[str]:
@@ -234,13 +238,13 @@ class Nats:
 
     def _module(self, host: str, module: ModuleType) -> Sequence[str]:
         """The command that runs a module of ours on the host, with the address of the server there."""
-        place = self._places[host]
+        place = self._nodes[host]
         client = f"{_client_address(place)}:{self._settings.client_port}"
         return ("env", f"PYTHONPATH={place.directory}", "python3", "-B", "-m", module.__name__, client)
 
     def _conf(self, host: str) -> bytes:
-        place, settings = self._places[host], self._settings
-        peers = [_peer_address(other) for other in self._places.values() if other is not place]
+        place, settings = self._nodes[host], self._settings
+        peers = [_peer_address(other) for other in self._nodes.values() if other is not place]
         routes = ", ".join(f'"nats://{peer}:{settings.peer_port}"' for peer in peers)
         # Since 2.10 servers have several connections with each other; one is enough to cut.
         one_connection = "pool_size: -1" if release.at_least(settings.version, 2, 10) else ""
@@ -249,7 +253,7 @@ server_name: "{host}"
 listen: "{_client_address(place)}:{settings.client_port}"
 ping_interval: "{PING_S:g}s"
 ping_max: 2
-jetstream {{ store_dir: "{place.directory}/{self.data(host)}", max_mem: 64MB, max_file: 1GB }}
+jetstream {{ store_dir: "{place.directory}/{self.data_dir(host)}", max_mem: 64MB, max_file: 1GB }}
 cluster {{
   name: onethrone
   listen: "{_peer_address(place)}:{settings.peer_port}"
@@ -270,10 +274,10 @@ def host_modules() -> dict[str, bytes]:
     return {f"{module.__name__.replace('.', '/')}.py": inspect.getsource(module).encode() for module in modules}
 
 
-def _peer_address(place: Place) -> str:
+def _peer_address(place: Node) -> str:
     return f"[{place.address}]" if ":" in place.address else place.address or place.host
 
 
-def _client_address(place: Place) -> str:
+def _client_address(place: Node) -> str:
     """Where several servers share a host's ports, each is on a loopback address of its own."""
     return place.address if place.address.startswith("127.") else "127.0.0.1"

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from onethrone.harness.systems.base import GrantedEpoch, Stored
+from onethrone.harness.systems.base import GrantedEpoch, StoredState
 
 FOLDER = "jetstream/$SYS/_js_"
 """Below the server's data."""
@@ -33,7 +33,7 @@ class VoteFiles:
         self._doubtful: dict[str, GrantedEpoch] = {}
         """By group, the vote for another server that the file held last."""
 
-    def changed(self, files: Mapping[str, bytes]) -> Iterator[Stored]:
+    def changed(self, files: Mapping[str, bytes]) -> Iterator[StoredState]:
         """What is sure now that these have changed while the server runs."""
         for group, content in _by_group(files):
             if len(content) not in (8, 16):
@@ -41,18 +41,18 @@ class VoteFiles:
             vote = _vote(content)
             before = self._doubtful.pop(group, None)
             if before is not None and (vote.epoch, vote.leader) != (before.epoch, self._own):
-                yield Stored(granted=before, group=group)
+                yield StoredState(granted=before, group=group)
             if vote.leader in (None, self._own):
-                yield Stored(granted=vote, group=group)
+                yield StoredState(granted=vote, group=group)
             else:
                 self._doubtful[group] = vote
 
-    def left(self, files: Mapping[str, bytes]) -> Iterator[Stored]:
+    def left(self, files: Mapping[str, bytes]) -> Iterator[StoredState]:
         """What they hold when the server has ended."""
         self._doubtful.clear()
         for group, content in _by_group(files):
             vote = _vote(content)
-            yield Stored(accepted_epoch=vote.epoch, granted=vote, group=group)
+            yield StoredState(accepted_epoch=vote.epoch, granted=vote, group=group)
 
 
 def _by_group(files: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]]:

@@ -16,16 +16,16 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.base import (
-    Complaint,
     GrantedEpoch,
     HostTime,
     ProcessStarted,
+    ReportedError,
     Role,
-    Said,
-    Statement,
-    Unreadable,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
 )
-from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.error_signatures import LENGTH_MAX, SignatureLimiter, without_numbers
 
 EVENTS = "events.jsonl"
 LINE_MAX = 500
@@ -45,18 +45,18 @@ class _Event(msgspec.Struct):
 
 
 class PySyncObjEvents:
-    """See `harness.systems.base.Follow`."""
+    """See `harness.systems.base.LogParser`."""
 
     path = EVENTS
 
     def __init__(self) -> None:
-        self._signatures = Signatures()
+        self._signatures = SignatureLimiter()
 
-    def read(self, line: str) -> Iterator[Statement]:
+    def parse(self, line: str) -> Iterator[ServerReport]:
         try:
             event = _decoder.decode(line)
         except JSON_ERRORS as error:
-            yield Unreadable(line[:LINE_MAX], str(error))
+            yield UnreadableLine(line[:LINE_MAX], str(error))
             return
         at = HostTime(event.at)
         if event.started is not None:
@@ -64,12 +64,12 @@ class PySyncObjEvents:
         elif event.error is not None:
             signature = without_numbers(event.error)[:LENGTH_MAX]
             if self._signatures.admit(signature):
-                yield Complaint(at, signature, event.error[:LINE_MAX])
+                yield ReportedError(at, signature, event.error[:LINE_MAX])
         elif event.role is not None:
             yield _said(at, event.role, event)
 
 
-def _said(at: HostTime, number: int, event: _Event) -> Said:
+def _said(at: HostTime, number: int, event: _Event) -> StateReport:
     role: Role = "LOOKING"
     if number == LEADER:
         role = "LEADING"
@@ -78,8 +78,8 @@ def _said(at: HostTime, number: int, event: _Event) -> Said:
     granted = GrantedEpoch(*event.vote) if event.vote else None
     more = {"accepted_epoch": event.term}
     if role == "LOOKING":
-        return Said(at, role, more=more, granted=granted)
-    return Said(at, role, event.leader, event.term, role == "LEADING", more=more, granted=granted)
+        return StateReport(at, role, extra=more, granted=granted)
+    return StateReport(at, role, event.leader, event.term, role == "LEADING", extra=more, granted=granted)
 
 
 _decoder = msgspec.json.Decoder(_Event)

@@ -13,16 +13,16 @@ import pickletools
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from onethrone.harness.systems.base import GrantedEpoch, Stored
+from onethrone.harness.systems.base import GrantedEpoch, StoredState
 
 PATH = "data/journal.meta"
 TERM, VOTE = "currentTerm", "votedForNodeId"
 _CONSTANTS = ("BINUNICODE", "BININT", "BININT1", "BININT2", "LONG1", "NONE")
 
 
-def read(files: Mapping[str, bytes]) -> Iterator[Stored]:
+def read(files: Mapping[str, bytes]) -> Iterator[StoredState]:
     """Raises ValueError for a file that is no pickle."""
     found = [value for code, value, _ in pickletools.genops(files.get(PATH, b"N.")) if code.name in _CONSTANTS]
     held: dict[Any, Any] = dict(zip(found[::2], found[1::2], strict=False))
     if TERM in held:
-        yield Stored(held[TERM], granted=GrantedEpoch(held[TERM], held.get(VOTE)))
+        yield StoredState(held[TERM], granted=GrantedEpoch(held[TERM], held.get(VOTE)))

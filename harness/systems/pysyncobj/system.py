@@ -21,7 +21,16 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness.systems import pypi
-from onethrone.harness.systems.base import Claim, Command, Ensemble, EventLines, Place, Profile, ServerPort, Stored
+from onethrone.harness.systems.base import (
+    Command,
+    Ensemble,
+    EventLines,
+    Node,
+    Profile,
+    PromiseClaim,
+    ServerPort,
+    StoredState,
+)
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import EVENTS, PySyncObjEvents
 from onethrone.harness.workloads.json_lines import JsonLinesClients
@@ -50,7 +59,7 @@ class PySyncObjSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     client_port: Port = 4322
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.Checked`."""
+        """See `harness.systems.base.SupportsValidation`."""
         found = []
         if not 0.3 < self.raft_min_timeout_s < self.raft_max_timeout_s <= 3.5:
             found.append("raft_min_timeout_s has to be above 0.3, and less than raft_max_timeout_s, at most 3.5")
@@ -66,7 +75,7 @@ class PySyncObj:
 
     def __init__(self, settings: PySyncObjSettings, ensemble: Ensemble) -> None:
         self._settings = settings
-        self._places = ensemble.places
+        self._nodes = ensemble.nodes
 
     def profile(self) -> Profile:
         settings = self._settings
@@ -75,15 +84,15 @@ class PySyncObj:
         return Profile(
             "pysyncobj",
             (
-                Claim(
+                PromiseClaim(
                     "convergence",
                     "within",
                     5 * timeout_s + settings.connection_retry_s + 1,
                     "the longest silence, 4 rounds as long, the time between two tries to connect, and 1 s",
                 ),
-                Claim("stepping-down", "within", settings.leader_fallback_s + 1, "leader_fallback_s + 1 s"),
-                Claim("evidence", "reported", why="the library does not name the voters of a leader"),
-                Claim("leader-history", "reported", why="the library does not name the voters of a leader"),
+                PromiseClaim("stepping-down", "within", settings.leader_fallback_s + 1, "leader_fallback_s + 1 s"),
+                PromiseClaim("evidence", "reported", why="the library does not name the voters of a leader"),
+                PromiseClaim("leader-history", "reported", why="the library does not name the voters of a leader"),
             ),
             detect_s=timeout_s,
             restart_s=BOOT_S + settings.connection_retry_s + timeout_s,
@@ -96,26 +105,26 @@ class PySyncObj:
 
     def identity(self, host: str) -> str:
         """The library's id of a node is its address."""
-        return self._name(self._places[host])
+        return self._name(self._nodes[host])
 
-    def follow(self, host: str) -> PySyncObjEvents:
+    def log_parser(self, host: str) -> PySyncObjEvents:
         return PySyncObjEvents()
 
     def clients(self) -> JsonLinesClients:
         return JsonLinesClients(self._settings.client_port)
 
-    def cannot(self, host: str) -> Mapping[str, str]:
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {"clock": "the server's reports are dated by the clock that would be bent"}
 
     def releases(self) -> tuple[str, ...]:
-        """See `harness.systems.base.Released`."""
+        """See `harness.systems.base.Versioned`."""
         return pypi.releases(release.PROJECT)
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.Eventful`."""
+        """See `harness.systems.base.SupportsTriggers`."""
         return EVENT_LINES
 
-    def life(self) -> PySyncObj:
+    def lifecycle(self) -> PySyncObj:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
@@ -125,7 +134,7 @@ class PySyncObj:
         settings = self._settings
         config = {
             "name": self.identity(host),
-            "peers": [self.identity(peer) for peer in self._places if peer != host],
+            "peers": [self.identity(peer) for peer in self._nodes if peer != host],
             "client_port": settings.client_port,
             "options": {
                 "raftMinTimeout": settings.raft_min_timeout_s,
@@ -137,15 +146,15 @@ class PySyncObj:
         return {SERVER: release.server(settings.version), CONFIG: json.dumps(config, indent=1).encode()}
 
     def command(self, host: str) -> Command:
-        directory = self._places[host].directory
+        directory = self._nodes[host].directory
         return Command(("python3", SERVER, CONFIG), directory, f"{directory}/{OUTPUT}")
 
-    def disk(self, host: str) -> tuple[str, ...]:
+    def state_files(self, host: str) -> tuple[str, ...]:
         return (journal_meta.PATH,)
 
-    def stored(self, host: str, files: Mapping[str, bytes]) -> Iterator[Stored]:
-        """See `harness.systems.base.ReadableDisk`."""
+    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
+        """See `harness.systems.base.SupportsStoredState`."""
         return journal_meta.read(files)
 
-    def _name(self, place: Place) -> str:
+    def _name(self, place: Node) -> str:
         return f"{place.address or place.host}:{self._settings.peer_port}"

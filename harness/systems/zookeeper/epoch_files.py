@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from onethrone.harness.systems.base import Stored
+from onethrone.harness.systems.base import StoredState
 
 ACCEPTED, CURRENT = "data/version-2/acceptedEpoch", "data/version-2/currentEpoch"
 
 
-def read(files: Mapping[str, bytes]) -> Iterator[Stored]:
+def read(files: Mapping[str, bytes]) -> Iterator[StoredState]:
     """One number in ASCII each.  A server takes a missing file for one that it has not written yet, so that is unknown.
 
     To whom an epoch was granted is in no file.
     """
-    yield Stored(_epoch(files.get(ACCEPTED)), _epoch(files.get(CURRENT)))
+    yield StoredState(_epoch(files.get(ACCEPTED)), _epoch(files.get(CURRENT)))
 
 
 def _epoch(content: bytes | None) -> int | None:

@@ -9,7 +9,7 @@ make exceptions of I/O all day long (connections end), and those say nothing.  A
 
 Complaints are never judged, and always shown.  Their *signature* is the same for the same trouble: the exception and
 the first method of ZooKeeper's that it left, a phrase for known damage (`DAMAGE`), or else the class that logged it and
-its message, with N for every number.  Their number is bounded (`harness.systems.signatures`).
+its message, with N for every number.  Their number is bounded (`harness.systems.error_signatures`).
 
 Example: the lines
 
@@ -25,8 +25,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from onethrone.harness.systems.base import Complaint, HostTime
-from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.base import HostTime, ReportedError
+from onethrone.harness.systems.error_signatures import LENGTH_MAX, SignatureLimiter, without_numbers
 
 LINE_MAX = 500
 """Maximum number of characters that are kept of the line that complains."""
@@ -64,9 +64,9 @@ class ErrorLines:
 
     def __init__(self) -> None:
         self._said: _Said | None = None
-        self._signatures = Signatures()
+        self._signatures = SignatureLimiter()
 
-    def line(self, at: HostTime, level: str, source: str, message: str, line: str) -> Complaint | None:
+    def line(self, at: HostTime, level: str, source: str, message: str, line: str) -> ReportedError | None:
         """A line of its own.  What complains is the one before."""
         before, self._said = self._said, _Said(at, level, source, message, line)
         if before is None or before.harmless:
@@ -78,7 +78,7 @@ class ErrorLines:
             return self._complaint(before, damage or without_numbers(f"{before.source}: {before.message}"))
         return None
 
-    def below(self, text: str) -> Complaint | None:
+    def below(self, text: str) -> ReportedError | None:
         """A line that goes on with the one before."""
         said = self._said
         if said is None or said.harmless:
@@ -95,6 +95,6 @@ class ErrorLines:
         self._said = None
         return self._complaint(said, f"{said.exception} in {place['method']}")
 
-    def _complaint(self, said: _Said, signature: str) -> Complaint | None:
+    def _complaint(self, said: _Said, signature: str) -> ReportedError | None:
         signature = signature[:LENGTH_MAX]
-        return Complaint(said.at, signature, said.line[:LINE_MAX]) if self._signatures.admit(signature) else None
+        return ReportedError(said.at, signature, said.line[:LINE_MAX]) if self._signatures.admit(signature) else None

@@ -72,11 +72,11 @@ from onethrone.harness.systems.base import (
     HostTime,
     ProcessStarted,
     Role,
-    Said,
-    Statement,
-    Unreadable,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
 )
-from onethrone.harness.systems.unreadable_log import sample_of
+from onethrone.harness.systems.unreadable_log import sample_line
 from onethrone.harness.systems.zookeeper.error_lines import ErrorLines
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
@@ -148,7 +148,7 @@ class ZooKeeperLog:
     path = LOG
 
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble, host: str) -> None:
-        places = ensemble.places
+        places = ensemble.nodes
         self._sid = places[host].sid
         self._sid_by_address = {f"{p.address}:{settings.quorum_port}": p.sid for p in places.values()}
         voters = {place.sid for place in places.values() if place.host not in ensemble.observers}
@@ -189,12 +189,12 @@ class ZooKeeperLog:
         self._reason = "the server started"
         self._exception_follows = False
 
-    def read(self, line: str) -> Iterator[Statement]:
-        """See `harness.systems.base.Follow`."""
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        """See `harness.systems.base.LogParser`."""
         line, envelope = _unwrapped(line)
         if _ANOTHER.search(line, envelope.end("time") if envelope is not None else 1):
             self._on_disk = None
-            yield Unreadable(line, "a line inside a line: the first was cut off, or its message quotes a log")
+            yield UnreadableLine(line, "a line inside a line: the first was cut off, or its message quotes a log")
             return
         if envelope is None:
             if self._exception_follows and line.strip():
@@ -223,7 +223,7 @@ class ZooKeeperLog:
         if value is not None:
             leader = None if self._leader is None else str(self._leader)
             serving = None if self._phase is None else self._phase == "broadcast"
-            yield Said(at, self._role, leader, self._epoch, self._established, serving, value, self._granted)
+            yield StateReport(at, self._role, leader, self._epoch, self._established, serving, value, self._granted)
 
     # ---- one rule per class that logs ----------------------------------------------------------------------------
 
@@ -421,7 +421,7 @@ def unknown_layout(lines: Sequence[str]) -> str:
     then any line in a known layout is enough.
     """
     deciding = [line for line in lines if _ROLE_LINE.search(line)][-3:] or lines
-    return "" if any(_unwrapped(line)[1] for line in deciding) else sample_of(deciding)
+    return "" if any(_unwrapped(line)[1] for line in deciding) else sample_line(deciding)
 
 
 def _unwrapped(line: str) -> tuple[str, re.Match[str] | None]:

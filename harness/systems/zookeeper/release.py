@@ -51,7 +51,7 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
     """A folder with the jars of a release; empty is Debian's package on the hosts."""
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.Checked`."""
+        """See `harness.systems.base.SupportsValidation`."""
         found = list(super().problems())
         try:
             if self.jars:

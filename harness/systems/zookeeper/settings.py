@@ -8,7 +8,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems.base import Claim, Ensemble, ServerPort
+from onethrone.harness.systems.base import Ensemble, PromiseClaim, ServerPort
 from onethrone.node.properties import escaped
 
 PROTOCOL = "ZooKeeper's"
@@ -28,7 +28,7 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     client_port: Port = 2181
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.Checked`."""
+        """See `harness.systems.base.SupportsValidation`."""
         if len({self.quorum_port, self.election_port, self.client_port}) != 3:
             return ["quorum_port, election_port and client_port are not three different ports"]
         return []
@@ -55,18 +55,18 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         """By then every follower has done so; half a second is for a busy host."""
         return self.detection_s + 0.5
 
-    def bounds(self) -> tuple[Claim, Claim]:
+    def bounds(self) -> tuple[PromiseClaim, PromiseClaim]:
         """The bounds of `convergence` and `stepping-down`; the modules of these promises in `checker` say why."""
         ticks = 3 * self.init_limit + self.sync_limit
         step_ticks = max(self.init_limit, self.sync_limit) + 2
         return (
-            Claim(
+            PromiseClaim(
                 "convergence",
                 "within",
                 (ticks * self.tick_ms + self.max_notification_interval_ms + 1000) / 1000,
                 "3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s",
             ),
-            Claim(
+            PromiseClaim(
                 "stepping-down",
                 "within",
                 (step_ticks * self.tick_ms + 1000) / 1000,
@@ -77,7 +77,7 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 
 def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, more: Mapping[str, str]) -> bytes:
     """A server's `zoo.cfg`, with the keys of `more`; section 7 of the protocol gives their meanings."""
-    place = ensemble.places[host]
+    place = ensemble.nodes[host]
     lines = [
         f"tickTime={settings.tick_ms}",
         f"initLimit={settings.init_limit}",
@@ -90,12 +90,12 @@ def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, more: Ma
     if place.address.startswith("127."):
         # Several servers share this host's ports, each on a loopback address of its own.
         lines.append(f"clientPortAddress={place.address}")
-    for other in sorted(ensemble.places.values(), key=lambda p: p.sid):
+    for other in sorted(ensemble.nodes.values(), key=lambda p: p.sid):
         role = "observer" if other.host in ensemble.observers else "participant"
         address = f"[{other.address}]" if ":" in other.address else other.address
         lines.append(f"server.{other.sid}={address}:{settings.quorum_port}:{settings.election_port}:{role}")
     for number, group in enumerate(ensemble.groups, 1):
         lines.append(f"group.{number}={':'.join(map(str, ensemble.sids(group)))}")
     if ensemble.groups:
-        lines += [f"weight.{ensemble.places[name].sid}={weight}" for name, weight in ensemble.weights.items()]
+        lines += [f"weight.{ensemble.nodes[name].sid}={weight}" for name, weight in ensemble.weights.items()]
     return ("\n".join(lines) + "\n").encode()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 
-from onethrone.harness.systems.base import HostTime, Role, Said
+from onethrone.harness.systems.base import HostTime, Role, StateReport
 from onethrone.harness.workloads.base import SocketLike
 
 WORD = "srvr"
@@ -29,16 +29,16 @@ def request(connection: SocketLike, deadline_s: float) -> str:
     raise TimeoutError
 
 
-def parse(answer: str, identity: str) -> Said | None:
+def parse(answer: str, identity: str) -> StateReport | None:
     """The state of the server with this id; None if the answer names none, as when the word is not allowed.
 
     A leader's last zxid begins with its epoch; a follower's may be of the epoch before.
     """
     mode, zxid = _MODE.search(answer), _ZXID.search(answer)
     if _NOT_SERVING in answer or (mode and mode[1] == "read-only"):
-        return Said(HostTime(), "LOOKING")
+        return StateReport(HostTime(), "LOOKING")
     if mode is None or zxid is None:
         return None
     if mode[1] == "leader":
-        return Said(HostTime(), "LEADING", identity, int(zxid[1], 16) >> 32, established=True, serving=True)
-    return Said(HostTime(), _LEARNERS[mode[1]], serving=True) if mode[1] in _LEARNERS else None
+        return StateReport(HostTime(), "LEADING", identity, int(zxid[1], 16) >> 32, established=True, serving=True)
+    return StateReport(HostTime(), _LEARNERS[mode[1]], serving=True) if mode[1] in _LEARNERS else None

@@ -6,9 +6,18 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from onethrone.harness.systems.base import Claim, Command, Complaint, Ensemble, EventLines, Profile, Said, Stored
-from onethrone.harness.systems.running import ConfiguredServers, RunningServer
-from onethrone.harness.systems.zookeeper import epoch_files, running, srvr, txn_log
+from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
+from onethrone.harness.systems.base import (
+    Command,
+    Ensemble,
+    EventLines,
+    Profile,
+    PromiseClaim,
+    ReportedError,
+    StateReport,
+    StoredState,
+)
+from onethrone.harness.systems.zookeeper import attach, epoch_files, srvr, txn_log
 from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
 from onethrone.harness.systems.zookeeper.release import (
     DEBIAN,
@@ -64,16 +73,16 @@ class ZooKeeper:
         self._ensemble = ensemble
 
     @classmethod
-    def configured(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-        """See `harness.systems.running.Attachable`."""
-        return running.configured(servers)
+    def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+        """See `harness.systems.attached.SupportsAttach`."""
+        return attach.configured(servers)
 
     def profile(self) -> Profile:
         return Profile(
             "zookeeper",
             (
                 *self._settings.bounds(),
-                Claim(
+                PromiseClaim(
                     "evidence", "reported", why="ZooKeeper's log does not say which epoch a follower acknowledged with"
                 ),
             ),
@@ -98,29 +107,29 @@ class ZooKeeper:
             return {}
 
     def identity(self, host: str) -> str:
-        return str(self._ensemble.places[host].sid)
+        return str(self._ensemble.nodes[host].sid)
 
-    def follow(self, host: str) -> ZooKeeperLog:
+    def log_parser(self, host: str) -> ZooKeeperLog:
         return ZooKeeperLog(self._settings, self._ensemble, host)
 
     def clients(self) -> ZooKeeperClients:
         return ZooKeeperClients(self._settings.client_port)
 
-    def status(self, host: str, connect: Connect, deadline_s: float) -> list[Said]:
-        """See `harness.systems.base.WithStatus`."""
+    def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
+        """See `harness.systems.base.SupportsStatus`."""
         state = srvr.parse(srvr.request(connect(self._settings.client_port), deadline_s), self.identity(host))
         return [] if state is None else [state]
 
-    def cannot(self, host: str) -> Mapping[str, str]:
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {"step-down": "ZooKeeper has no way to ask its leader to step down"}
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.Eventful`."""
+        """See `harness.systems.base.SupportsTriggers`."""
         if _WITHOUT_PHASES.match(self._version.get("version", "")):
             return {event: _EVENTS[event] for event in ("looking", "elected")}
         return _EVENTS
 
-    def life(self) -> ZooKeeper:
+    def lifecycle(self) -> ZooKeeper:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
@@ -137,7 +146,7 @@ class ZooKeeper:
             "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, more),
             "log4j.properties": LOG4J.encode(),
             "logback.xml": LOGBACK.encode(),
-            "data/myid": b"%d\n" % self._ensemble.places[host].sid,
+            "data/myid": b"%d\n" % self._ensemble.nodes[host].sid,
             **{f"jars/{jar.name}": jar.read_bytes() for jar in self._copied},
         }
 
@@ -146,24 +155,24 @@ class ZooKeeper:
         """The jars that the hosts get."""
         return release(self._jars).jars if self._jars else ()
 
-    def data(self, host: str) -> str:
+    def data_dir(self, host: str) -> str:
         return "data"
 
-    def remains(self, host: str) -> str:
+    def inspection_dir(self, host: str) -> str:
         return txn_log.FOLDER
 
-    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, Complaint]]:
-        """See `harness.systems.base.Inspected`."""
+    def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
+        """See `harness.systems.base.SupportsInspection`."""
         return txn_log.DataFolders().complaints(folders)
 
-    def disk(self, host: str) -> tuple[str, ...]:
+    def state_files(self, host: str) -> tuple[str, ...]:
         return epoch_files.ACCEPTED, epoch_files.CURRENT
 
-    def stored(self, host: str, files: Mapping[str, bytes]) -> Iterator[Stored]:
+    def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
         return epoch_files.read(files)
 
     def command(self, host: str) -> Command:
-        directory = self._ensemble.places[host].directory
+        directory = self._ensemble.nodes[host].directory
         jars = [f"{directory}/jars/{jar.name}" for jar in self._copied] or DEBIAN
         classpath = ":".join([directory, *jars])
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"

@@ -32,7 +32,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from onethrone.harness.systems.base import Complaint
+from onethrone.harness.systems.base import ReportedError
 
 FOLDER = "data/version-2"
 FILE_MAX_BYTES = 64 << 20
@@ -104,7 +104,7 @@ class DataFolders:
     contents: dict[int, tuple[int, int | None]] = field(default_factory=dict)
     """By zxid, what the transaction does, and its digest."""
 
-    def complaints(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, Complaint]]:
+    def complaints(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
         """What is wrong, by host, each kind once with its number.  Raises OSError."""
         for host, folder in folders.items():
             counts: Counter[str] = Counter()
@@ -113,7 +113,7 @@ class DataFolders:
                 counts[signature] += 1
                 first.setdefault(signature, what)
             for signature, count in counts.items():
-                yield host, Complaint(None, signature, first[signature], count)
+                yield host, ReportedError(None, signature, first[signature], count)
 
     def _of_server(self, folder: Path) -> Iterator[tuple[str, str]]:
         logs = [(int(name[1], 16), path) for path in folder.iterdir() if (name := _LOG_NAME.fullmatch(path.name))]

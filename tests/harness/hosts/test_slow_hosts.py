@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness import unexpected
+from onethrone.harness import describe_unexpected
 from onethrone.harness.common.archive import build
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.provision.lab import Lab
@@ -72,4 +72,4 @@ def test_a_transfer_is_tried_again_while_its_host_takes_no_connection(tmp_path: 
 def test_an_error_without_words_gets_some() -> None:
     with pytest.raises(TimeoutError) as raised:
         Future().result(0)
-    assert unexpected(raised.value) == "TimeoutError: a deadline passed (in Future.result)"
+    assert describe_unexpected(raised.value) == "TimeoutError: a deadline passed (in Future.result)"

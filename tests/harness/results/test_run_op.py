@@ -13,18 +13,18 @@ from onethrone.checker.schema import RunOp
 from onethrone.harness import UsageError
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed
-from onethrone.harness.systems.base import Claim, Ensemble, Place, Profile
+from onethrone.harness.systems.base import Ensemble, Node, Profile, PromiseClaim
 from onethrone.harness.systems.onethrone import Onethrone
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 
-THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid) for sid in (1, 2, 3)})
+THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)})
 
 
 class Claimless(Onethrone):
     """Onethrone's server with other claims, and without clients."""
 
-    claims: Sequence[Claim] = ()
+    claims: Sequence[PromiseClaim] = ()
 
     def profile(self) -> Profile:
         return Profile("claimless", self.claims, 1.0)
@@ -67,7 +67,7 @@ def test_a_bound_of_the_plan_takes_the_place_of_the_systems_and_of_its_formula()
 def test_only_our_own_server_reports_completely_and_the_slowest_boot_counts(
     system: str, by_host: dict[str, str], boot_s: float, complete: bool
 ) -> None:
-    value = run_value("x", 0, mixed.make(system, by_host, None, THREE), THREE)
+    value = run_value("x", 0, mixed.create(system, by_host, None, THREE), THREE)
     assert (value["bounds"]["boot_s"], value["bounds"]["detection_s"]) == (boot_s, 1.0)
     assert (value["complete_reports"], "reports_from" in value) == (complete, not complete)
 
@@ -80,7 +80,10 @@ def test_what_a_system_does_not_claim_is_not_judged_and_the_reason_stands_beside
 
 def test_without_clients_durability_is_not_judged() -> None:
     system = Claimless(ZooKeeperSettings(), THREE)
-    system.claims = [Claim("convergence", "within", 3.0), Claim("stepping-down", "reported", 2.0, why="it never does")]
+    system.claims = [
+        PromiseClaim("convergence", "within", 3.0),
+        PromiseClaim("stepping-down", "reported", 2.0, why="it never does"),
+    ]
     value = run_value("x", 0, system, THREE)
     assert value["unjudged"] == ["stepping-down", "durability"]
     assert value["why"]["durability"] == "claimless has no client that could write and read"

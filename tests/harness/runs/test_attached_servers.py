@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from onethrone.harness.systems import attached, registry
+from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.base import Ensemble as Servers
-from onethrone.harness.systems.base import Place
-from onethrone.harness.systems.running import RunningServer
+from onethrone.harness.systems.base import Node
 from tests.support.injectors import DIRECTORY, RUNNING, Ensemble, ensemble, wait_for
 
 pytestmark = pytest.mark.lab
@@ -136,10 +136,10 @@ def test_the_end_of_a_run_leaves_the_server_and_takes_the_faults(host: Ensemble,
 
 def test_a_log_that_never_ends_takes_no_more_disk_than_it_may(host: Ensemble, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(attached, "LOG_MAX", 1 << 20)
-    places = Servers({"n1": Place("n1", 1, "10.42.0.1", DIRECTORY)})
+    places = Servers({"n1": Node("n1", 1, "10.42.0.1", DIRECTORY)})
     words = ["sh", "-c", "until [ -e /run/now ]; do sleep 0.1; done; exec yes"]
     endless = RunningServer("n1", "theirs", 2, ("yes",), frozenset(), str.encode, lambda *_: "", words, list, {})
-    system = attached.AttachedSystem(registry.make("zookeeper", None, places), places, {"n1": endless}, {})
+    system = attached.AttachedSystem(registry.create("zookeeper", None, places), places, {"n1": endless}, {})
     command = system.command("n1")
     host.ask("n1", "start", server={"name": "log", "argv": list(command.argv), "stdout": command.output})
     host.sh("n1", "touch /run/now")

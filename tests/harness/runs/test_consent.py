@@ -24,7 +24,7 @@ THEIRS = HostsPlan(names=("n1", "n2", "n3"))
 def test_hosts_that_nobody_allowed_are_named_with_both_ways_to_allow_them() -> None:
     with pytest.raises(UsageError) as refused:
         consent.check(HostsPlan(names=("n1", "n2", "n3"), allowed=("n2",)))
-    assert refused.value.what == "hosts: faults would hit n1 and n3, which Onethrone did not make"
+    assert refused.value.message == "hosts: faults would hit n1 and n3, which Onethrone did not make"
     assert refused.value.remedy == (
         'If you may break them, add --yes-i-own-these-hosts, or write allowed = ["n1", "n3"] under [hosts] in the plan.'
     )
@@ -55,7 +55,7 @@ def test_a_campaign_names_the_strangers_of_all_its_ensembles_at_once() -> None:
     plan = CampaignPlan(hosts=OnHosts(ensembles=("a,b,c", "c,d,e"), allowed=("a",)))
     with pytest.raises(UsageError) as refused:
         places.check(plan, lambda text: None)
-    assert refused.value.what == "hosts: faults would hit b, c, d and e, which Onethrone did not make"
+    assert refused.value.message == "hosts: faults would hit b, c, d and e, which Onethrone did not make"
     assert refused.value.remedy.count("allowed = ") == 1
 
 

@@ -32,7 +32,7 @@ from onethrone.harness.runs import fleet as fleets
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.fleet import EVENTS, Fleet
 from onethrone.harness.systems import mixed
-from onethrone.harness.systems.base import Ensemble, HostTime, Place, ProcessStarted, Said, Statement
+from onethrone.harness.systems.base import Ensemble, HostTime, Node, ProcessStarted, ServerReport, StateReport
 from onethrone.nemesis.faults import When
 from onethrone.nemesis.injector.daemon import stamp
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
@@ -44,9 +44,9 @@ class Heard:
     """A fleet of hosts that are this process: their clock is ours, and each one's file is in `folder`."""
 
     def __init__(self, folder: Path, system: str = "onethrone", **by_host: str) -> None:
-        places = {host: Place(host, sid, f"10.0.0.{sid}", "/d") for sid, host in enumerate(HOSTS, 1)}
+        places = {host: Node(host, sid, f"10.0.0.{sid}", "/d") for sid, host in enumerate(HOSTS, 1)}
         ensemble = Ensemble(places)
-        made = mixed.make(system, by_host, None, ensemble)
+        made = mixed.create(system, by_host, None, ensemble)
         self.folder = folder
         self.ended = False
         self.record = Recorder(folder / "history.jsonl")
@@ -240,8 +240,8 @@ class _Reader:
 
     path = "events"
 
-    def read(self, line: str) -> Iterator[Said]:
-        yield Said(HostTime(int(line.split()[1])), "LOOKING")
+    def parse(self, line: str) -> Iterator[StateReport]:
+        yield StateReport(HostTime(int(line.split()[1])), "LOOKING")
         if "fail" in line:
             raise KeyError(line)
 
@@ -288,10 +288,10 @@ class _WallReader:
 
     path = "log"
 
-    def read(self, line: str) -> Iterator[Statement]:
+    def parse(self, line: str) -> Iterator[ServerReport]:
         word, wall = line.split()
         at = HostTime(wall_ns=int(wall))
-        yield ProcessStarted(at) if word == "started" else Said(at, "LOOKING")
+        yield ProcessStarted(at) if word == "started" else StateReport(at, "LOOKING")
 
 
 def test_a_wall_clock_that_was_set_back_turns_no_reports_of_a_host_around(heard: Heard) -> None:

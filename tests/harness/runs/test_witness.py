@@ -18,7 +18,7 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs.witness import Witness
 from onethrone.harness.systems import mixed
-from onethrone.harness.systems.base import Ensemble, Place
+from onethrone.harness.systems.base import Ensemble, Node
 
 HOSTS = ("n1", "n2", "n3")
 DEADLINE_S = 60
@@ -30,11 +30,11 @@ class Watched:
     """Three ZooKeepers that have reported n2 as their leader.  n1 listens only at its own address."""
 
     def __init__(self, folder: Path, **systems: str) -> None:
-        ensemble = Ensemble({host: Place(host, sid) for sid, host in enumerate(HOSTS, 1)})
+        ensemble = Ensemble({host: Node(host, sid) for sid, host in enumerate(HOSTS, 1)})
         self.record = Recorder(folder / "history.jsonl")
         self.observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         addresses = {host: (f"10.0.0.{sid}",) for sid, host in enumerate(HOSTS, 1)}
-        system = mixed.make("zookeeper", systems, None, ensemble)
+        system = mixed.create("zookeeper", systems, None, ensemble)
         self.witness = Witness(system, addresses, {"1": 1, "2": 2, "3": 3}, self.forward, self.observer)
         self.answers: dict[str, str | None] = {"n1": FOLLOWER, "n2": LEADER, "n3": FOLLOWER}
         """By host; None: the server is paused."""

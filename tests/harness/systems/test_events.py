@@ -59,7 +59,7 @@ def found(event: EventLines, lines: Iterable[str]) -> list[int]:
 
 
 def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> None:
-    events = events_of(registry.make("zookeeper", None, Ensemble({})))
+    events = events_of(registry.create("zookeeper", None, Ensemble({})))
     assert {name: found(event, LOGGED) for name, event in events.items()} == {
         "looking": [0, 15],
         "elected": [17],
@@ -77,7 +77,7 @@ def test_each_event_is_in_what_our_own_server_reports() -> None:
     run = simulate(1, schedule=Schedule(1, 3, 14.0, 1.0, 5.0, 9.0, (kill,)), knobs=Knobs())
     reports = [op.value for op in run.ops if op.f == "state"]
     lines = [json.dumps({"f": "state", "value": value}, separators=(",", ":")) for value in reports]
-    events = events_of(registry.make("onethrone", None, Ensemble({})))
+    events = events_of(registry.create("onethrone", None, Ensemble({})))
 
     def reasons(name: str) -> set[str]:
         return {reports[number]["reason"].split(" ")[0] for number in found(events[name], lines)}
@@ -92,5 +92,5 @@ def test_each_event_is_in_what_our_own_server_reports() -> None:
 @pytest.mark.parametrize("system", ["onethrone", "zookeeper"])
 def test_the_page_on_triggers_lists_the_events_of_every_system(system: str) -> None:
     page = (ROOT / "docs" / "triggers.md").read_text()
-    assert tuple(events_of(registry.make(system, None, Ensemble({})))) == NAMES
+    assert tuple(events_of(registry.create(system, None, Ensemble({})))) == NAMES
     assert all(f"`{name}`" in page for name in NAMES)

@@ -19,13 +19,13 @@ from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import mixed, registry
-from onethrone.harness.systems.base import Claim, Ensemble, Place, Profile, ServerPort, events_of
+from onethrone.harness.systems.base import Ensemble, Node, Profile, PromiseClaim, ServerPort, events_of
 from onethrone.harness.systems.onethrone import Onethrone
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.paths import HISTORIES
 
-THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in (1, 2, 3)})
+THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in (1, 2, 3)})
 
 
 class Other(Onethrone):
@@ -42,15 +42,15 @@ OTHER = f"{__name__}:Other"
 
 def test_each_host_is_answered_for_by_its_own_system() -> None:
     settings = ZooKeeperSettings(tick_ms=300)
-    system = mixed.make("zookeeper", {"n2": "onethrone"}, settings, THREE)
-    alone = {name: registry.make(name, settings, THREE) for name in ("zookeeper", "onethrone")}
+    system = mixed.create("zookeeper", {"n2": "onethrone"}, settings, THREE)
+    alone = {name: registry.create(name, settings, THREE) for name in ("zookeeper", "onethrone")}
     for host, name in (("n1", "zookeeper"), ("n2", "onethrone"), ("n3", "zookeeper")):
         own = alone[name]
-        assert system.life().files(host) == own.life().files(host)
-        assert system.life().command(host) == own.life().command(host)
-        assert system.life().logs(host) == own.life().logs(host)
-        assert system.cannot(host) == own.cannot(host)
-        assert type(system.follow(host)) is type(own.follow(host))
+        assert system.lifecycle().files(host) == own.lifecycle().files(host)
+        assert system.lifecycle().command(host) == own.lifecycle().command(host)
+        assert system.lifecycle().logs(host) == own.lifecycle().logs(host)
+        assert system.unsupported_faults(host) == own.unsupported_faults(host)
+        assert type(system.log_parser(host)) is type(own.log_parser(host))
         assert system.identity(host) == own.identity(host)
     profile = system.profile()
     assert profile.name == "onethrone-zookeeper"
@@ -62,26 +62,26 @@ def test_each_host_is_answered_for_by_its_own_system() -> None:
 
 def test_a_mix_has_the_events_that_all_have_and_each_host_its_own_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Other, "events", lambda self: {"elected": (("I won",),), "bored": (("yawn",),)})
-    system = mixed.make("zookeeper", {"n2": OTHER}, None, THREE)
+    system = mixed.create("zookeeper", {"n2": OTHER}, None, THREE)
     assert list(events_of(system)) == ["elected"]
     assert events_of(system, "n1") == {"elected": (("QuorumPeer] - LEADING",),)}
     assert events_of(system, "n2") == {"elected": (("I won",),)}
 
 
 def test_where_one_system_is_left_it_is_that_system_itself() -> None:
-    everywhere = dict.fromkeys(THREE.places, "zookeeper")
-    assert isinstance(mixed.make("onethrone", everywhere, None, THREE), ZooKeeper)
-    assert isinstance(mixed.make("onethrone", {}, None, THREE), Onethrone)
+    everywhere = dict.fromkeys(THREE.nodes, "zookeeper")
+    assert isinstance(mixed.create("onethrone", everywhere, None, THREE), ZooKeeper)
+    assert isinstance(mixed.create("onethrone", {}, None, THREE), Onethrone)
     assert system_name(Plan(hosts=HostsPlan(make="lab:3", systems=everywhere))) == "zookeeper"
 
 
 def test_the_weakest_claim_counts_with_the_longest_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     claims = (
-        Claim("convergence", "within", 2.0, "short"),
-        Claim("stepping-down", "reported", 90.0, "long", why="it never does"),
+        PromiseClaim("convergence", "within", 2.0, "short"),
+        PromiseClaim("stepping-down", "reported", 90.0, "long", why="it never does"),
     )
     monkeypatch.setattr(Other, "changes", {"claims": claims, "detect_s": 7.0, "observers": False})
-    profile = mixed.make("zookeeper", {"n1": OTHER}, None, THREE).profile()
+    profile = mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile()
     found = {claim.promise: claim for claim in profile.claims}
     ours = {claim.promise: claim for claim in ZooKeeperSettings().bounds()}
     assert found["convergence"] == ours["convergence"], "9 s are weaker than 2 s"
@@ -91,9 +91,12 @@ def test_the_weakest_claim_counts_with_the_longest_bound(monkeypatch: pytest.Mon
 
 
 def test_a_system_that_only_reports_takes_the_longest_bound_of_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    claims = (Claim("convergence", "reported", 2.0, "short", why="it cannot know"), Claim("stepping-down"))
+    claims = (
+        PromiseClaim("convergence", "reported", 2.0, "short", why="it cannot know"),
+        PromiseClaim("stepping-down"),
+    )
     monkeypatch.setattr(Other, "changes", {"claims": claims})
-    found = {c.promise: c for c in mixed.make("zookeeper", {"n1": OTHER}, None, THREE).profile().claims}
+    found = {c.promise: c for c in mixed.create("zookeeper", {"n1": OTHER}, None, THREE).profile().claims}
     longest = ZooKeeperSettings().bounds()[0]
     assert found["convergence"] == replace(longest, kind="reported", why="it cannot know")
 
@@ -112,22 +115,22 @@ def test_systems_that_cannot_share_an_ensemble_are_refused_in_one_sentence(
 ) -> None:
     monkeypatch.setattr(Other, "changes", changes)
     with pytest.raises(UsageError) as caught:
-        mixed.make("zookeeper", {"n3": OTHER}, None, THREE)
+        mixed.create("zookeeper", {"n3": OTHER}, None, THREE)
     assert str(caught.value) == says
 
 
 def test_a_planted_bug_is_in_the_servers_that_can_have_it_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Other, "changes", {"bugs": ()})
     planted = replace(THREE, bug="half-quorum")
-    system = mixed.make("onethrone", {"n1": OTHER}, None, planted)
+    system = mixed.create("onethrone", {"n1": OTHER}, None, planted)
     assert "half-quorum" in system.profile().bugs
-    assert "half-quorum" in system.life().command("n2").argv
-    assert "half-quorum" not in system.life().command("n1").argv
+    assert "half-quorum" in system.lifecycle().command("n2").argv
+    assert "half-quorum" not in system.lifecycle().command("n1").argv
 
 
 def test_the_first_op_names_the_system_of_each_host_only_where_there_are_several() -> None:
     def ensemble(by_host: dict[str, str]) -> dict[str, Any]:
-        found: dict[str, Any] = run_value("x", 1, mixed.make("zookeeper", by_host, None, THREE), THREE)["ensemble"]
+        found: dict[str, Any] = run_value("x", 1, mixed.create("zookeeper", by_host, None, THREE), THREE)["ensemble"]
         return found
 
     assert [server["system"] for server in ensemble({"n2": "onethrone"}).values()] == [

@@ -15,7 +15,7 @@ from onethrone.harness.plan import checks
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
 from onethrone.harness.systems import notation
-from onethrone.harness.systems.base import Prepared, WatchedDisk
+from onethrone.harness.systems.base import SupportsLiveStoredState, SupportsPrepare
 from onethrone.harness.systems.nats import release
 from onethrone.harness.systems.notation import SystemSpec
 
@@ -101,14 +101,14 @@ def test_releases_of_one_system_share_an_ensemble(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(release, "sha256", str)
     plan = from_option("nats@2.12.4,n3=nats@2.15.1")
     system = system_of(plan)
-    profile, life = system.profile(), system.life()
+    profile, life = system.profile(), system.lifecycle()
     assert (system_name(plan), profile.many_leaders) == ("nats", True)
     assert profile.systems == {"n1": "NATS 2.12.4", "n2": "NATS 2.12.4", "n3": "NATS 2.15.1"}
     assert [life.files(host)["nats-server"] for host in ("n1", "n3")] == [b"2.12.4", b"2.15.1"]
-    assert isinstance(life, WatchedDisk)
-    assert isinstance(life, Prepared)
+    assert isinstance(life, SupportsLiveStoredState)
+    assert isinstance(life, SupportsPrepare)
     assert "streams" in life.prepare("n1")
-    assert not isinstance(system_of(from_option("zookeeper,n3=onethrone")).life(), WatchedDisk)
+    assert not isinstance(system_of(from_option("zookeeper,n3=onethrone")).lifecycle(), SupportsLiveStoredState)
 
 
 def test_a_log_is_tried_with_an_installed_system(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

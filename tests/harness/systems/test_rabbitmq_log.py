@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
-from onethrone.harness.systems.base import Complaint, GrantedEpoch, GroupMade, ProcessStarted, Said, Statement
+from onethrone.harness.systems.base import (
+    GrantedEpoch,
+    GroupCreated,
+    ProcessStarted,
+    ReportedError,
+    ServerReport,
+    StateReport,
+)
 from onethrone_rabbitmq.log import RabbitLog
 
 N1, N2, N3 = (f"rabbit@10.42.0.{number}" for number in (1, 2, 3))
 
 
-def read(*texts: str, level: str = "info") -> list[Statement]:
+def read(*texts: str, level: str = "info") -> list[ServerReport]:
     """What the log of N2 says with these messages."""
     reader = RabbitLog(N2, (N1, N2, N3))
     lines = (f"2026-12-21 11:21:48.{100000 + at}+00:00 [{level}] <0.742.0> {text}" for at, text in enumerate(texts))
-    return [said for line in lines for said in reader.read(line)]
+    return [said for line in lines for said in reader.parse(line)]
 
 
-def of_q1(*texts: str) -> list[Said]:
-    return [said for said in read(*(f"queue 'q1' in vhost '/': {text}" for text in texts)) if isinstance(said, Said)]
+def of_q1(*texts: str) -> list[StateReport]:
+    return [
+        said for said in read(*(f"queue 'q1' in vhost '/': {text}" for text in texts)) if isinstance(said, StateReport)
+    ]
 
 
 def test_a_candidate_that_wins_leads_its_term() -> None:
@@ -34,7 +43,7 @@ def test_a_vote_counts_when_the_next_line_shows_that_it_is_stored() -> None:
     votes = f"granting vote for {{'%2F_q1','{N3}'}} with last indexterm {{2,1}} for term 2 previous term was 1"
     assert of_q1(votes) == []
     (said,) = of_q1(votes, "enabling ra cluster changes in 2")
-    assert (said.granted, said.more["accepted_epoch"]) == (GrantedEpoch(2, N3), 2)
+    assert (said.granted, said.extra["accepted_epoch"]) == (GrantedEpoch(2, N3), 2)
 
 
 def test_a_follower_that_names_its_old_leader_with_the_new_term_accuses_nobody() -> None:
@@ -70,11 +79,18 @@ def test_a_follower_whose_leader_can_be_reached_again_follows_it() -> None:
 def test_a_start_forgets_the_queues_and_each_is_named_before_it_is_spoken_of() -> None:
     recovers = "queue 'q1' in vhost '/': recovered -> follower in term: 1 machine version: 2"
     said = read(recovers, recovers, " Starting RabbitMQ 3.10.8 on Erlang 25.2.3 [jit]", recovers)
-    assert [type(one) for one in said] == [GroupMade, Said, Said, ProcessStarted, GroupMade, Said]
+    assert [type(one) for one in said] == [
+        GroupCreated,
+        StateReport,
+        StateReport,
+        ProcessStarted,
+        GroupCreated,
+        StateReport,
+    ]
 
 
 def test_an_error_of_many_lines_is_one_complaint() -> None:
     reader = RabbitLog(N2, (N1, N2, N3))
     begins = "2026-12-21 11:32:05.652436+00:00 [error] <0.130.0> "
-    said = [one for text in ("", "crasher:", "  pid: <0.130.0>") for one in reader.read(begins + text)]
-    assert [one.signature for one in said if isinstance(one, Complaint)] == ["crasher:"]
+    said = [one for text in ("", "crasher:", "  pid: <0.130.0>") for one in reader.parse(begins + text)]
+    assert [one.signature for one in said if isinstance(one, ReportedError)] == ["crasher:"]

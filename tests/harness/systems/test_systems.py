@@ -12,13 +12,21 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Ensemble, HostTime, Place, ProcessStarted, ProcessStopped, Said, Unreadable
+from onethrone.harness.systems.base import (
+    Ensemble,
+    HostTime,
+    Node,
+    ProcessStarted,
+    ProcessStopped,
+    StateReport,
+    UnreadableLine,
+)
 from onethrone.harness.systems.onethrone import Onethrone, OnethroneEvents
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.paths import ROOT
 from tests.toys.claimant import Claimant
 
-THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid) for sid in (1, 2, 3)})
+THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)})
 
 
 def test_a_system_is_found_by_its_name_or_by_the_place_of_its_class() -> None:
@@ -30,10 +38,10 @@ def test_a_system_is_found_by_its_name_or_by_the_place_of_its_class() -> None:
 
 def test_every_system_that_is_named_answers_before_there_are_hosts() -> None:
     for name in registry.names():
-        system = registry.make(name, None, THREE)
+        system = registry.create(name, None, THREE)
         assert system.profile().name == name
-        assert len({system.identity(host) for host in THREE.places}) == 3
-        assert all(system.cannot(host) is not None for host in THREE.places)
+        assert len({system.identity(host) for host in THREE.nodes}) == 3
+        assert all(system.unsupported_faults(host) is not None for host in THREE.nodes)
         system.clients()
 
 
@@ -73,44 +81,44 @@ def test_an_installed_plug_in_is_found_by_its_entry_point(tmp_path: Path, monkey
     monkeypatch.syspath_prepend(tmp_path)
     assert metadata.version("plugin") == "1.0"
     try:
-        registry.forget()
+        registry.clear_cache()
         assert registry.load("claimant") is Claimant
     finally:
         monkeypatch.undo()
-        registry.forget()
+        registry.clear_cache()
 
 
 def test_only_a_system_whose_core_the_simulator_runs_is_simulated() -> None:
-    assert registry.simulated("onethrone")
-    assert not registry.simulated("zookeeper")
-    assert not registry.simulated("tests.toys.claimant:Claimant")
-    assert not registry.simulated("a plug-in of somebody else's")
+    assert registry.is_simulated("onethrone")
+    assert not registry.is_simulated("zookeeper")
+    assert not registry.is_simulated("tests.toys.claimant:Claimant")
+    assert not registry.is_simulated("a plug-in of somebody else's")
 
 
 def test_a_statement_becomes_an_op_with_sids_in_place_of_the_systems_own_ids() -> None:
     at = HostTime(5)
     sid_of = {"a": 1, "b": 2}
-    follows = Said(at, "FOLLOWING", "b", 7, serving=True)
+    follows = StateReport(at, "FOLLOWING", "b", 7, serving=True)
     assert follows.value(1, sid_of) == {
         "sid": 1, "role": "FOLLOWING", "phase": "broadcast", "leader": 2, "epoch": 7, "established": False,
     }  # fmt: skip
-    assert Said(at, "FOLLOWING", "a stranger", 7).value(1, sid_of)["leader"] is None, "unknown is nobody"
-    assert Said(at, "LOOKING").value(2, sid_of)["phase"] is None, "what was not said is not made up"
+    assert StateReport(at, "FOLLOWING", "a stranger", 7).value(1, sid_of)["leader"] is None, "unknown is nobody"
+    assert StateReport(at, "LOOKING").value(2, sid_of)["phase"] is None, "what was not said is not made up"
 
 
 def test_the_events_of_our_server_are_told_apart_from_lines_that_are_damaged() -> None:
     log = OnethroneEvents()
     state = '{"host_time": 5, "f": "state", "value": {"role": "LEADING", "sid": 2, "leader": 2, "round": 9}}'
-    (said,) = log.read(state)
-    assert isinstance(said, Said)
+    (said,) = log.parse(state)
+    assert isinstance(said, StateReport)
     assert (said.at, said.leader) == (HostTime(5), "2")
     assert said.value(2, {"2": 2})["round"] == 9
-    assert list(log.read('{"host_time": 5, "f": "started", "value": {"pid": 1}}')) == [
+    assert list(log.parse('{"host_time": 5, "f": "started", "value": {"pid": 1}}')) == [
         ProcessStarted(HostTime(5), {"pid": 1})
     ]
-    assert list(log.read('{"host_time": 5, "f": "stopped", "value": {}}')) == [ProcessStopped(HostTime(5), {})]
-    assert list(log.read("\n")) == []
+    assert list(log.parse('{"host_time": 5, "f": "stopped", "value": {}}')) == [ProcessStopped(HostTime(5), {})]
+    assert list(log.parse("\n")) == []
     for line in (state[:40], state.replace("LEADING", "RULING"), state.replace("5", '"x"'), '"text"', "\x00" * 600):
-        (bad,) = log.read(line)
-        assert isinstance(bad, Unreadable)
+        (bad,) = log.parse(line)
+        assert isinstance(bad, UnreadableLine)
         assert len(bad.line) <= 500

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.json_lines import JsonLinesClients, JsonLinesRegisters
 
 
@@ -43,7 +43,7 @@ def test_what_the_server_did_is_returned() -> None:
 
 def test_what_was_refused_did_not_happen_and_the_session_goes_on() -> None:
     with session(b'{"refused": "there is no leader"}\n', b'{"done": true}\n') as client:
-        with pytest.raises(Failed, match="there is no leader"):
+        with pytest.raises(OperationFailed, match="there is no leader"):
             client.write(7)
         client.write(8)
 
@@ -53,15 +53,15 @@ def test_what_was_refused_did_not_happen_and_the_session_goes_on() -> None:
 )
 def test_nobody_knows_about_anything_else_and_nothing_more_is_sent(answer: bytes) -> None:
     with session(answer) as client:
-        with pytest.raises(Unknown):
+        with pytest.raises(OutcomeUnknown):
             client.write(7)
         assert not client.usable
-        with pytest.raises(Failed, match="not sent"):
+        with pytest.raises(OperationFailed, match="not sent"):
             client.write(8)
 
 
 def test_a_list_with_anything_but_numbers_is_no_answer() -> None:
-    with session(b'{"done": [1, "2"]}\n') as client, pytest.raises(Unknown, match="not a list of numbers"):
+    with session(b'{"done": [1, "2"]}\n') as client, pytest.raises(OutcomeUnknown, match="not a list of numbers"):
         client.read_all(60)
 
 
@@ -78,7 +78,7 @@ def test_an_answer_that_trickles_in_does_not_hold_a_call_beyond_its_deadline() -
     thread.start()
     began = time.monotonic()
     try:
-        with pytest.raises(Unknown, match="no answer in time"):
+        with pytest.raises(OutcomeUnknown, match="no answer in time"):
             JsonLinesRegisters(ours, 0.3).write(7)
     finally:
         over.set()

@@ -10,9 +10,9 @@ from functools import partial
 
 import pytest
 
-from onethrone.harness.systems.base import Asked
+from onethrone.harness.systems.base import SupportsStepDown
 from onethrone.harness.systems.etcd.system import EtcdSettings
-from onethrone.harness.workloads.base import Unknown
+from onethrone.harness.workloads.base import OutcomeUnknown
 from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
 from tests.support.ensembles import Servers
 
@@ -64,8 +64,8 @@ def test_what_one_server_acknowledged_every_server_has(etcd: Servers) -> None:
 
 
 def ask_to_step_down(servers: Servers, host: str) -> str:
-    life = servers.systems[host].life()
-    assert isinstance(life, Asked)
+    life = servers.systems[host].lifecycle()
+    assert isinstance(life, SupportsStepDown)
     return subprocess.check_output(life.step_down(host) or (), text=True, timeout=DEADLINE_S)
 
 
@@ -80,7 +80,7 @@ def test_a_write_that_nobody_answers_is_unknown_and_ends_the_session(etcd: Serve
     client = session(etcd, host, deadline_s=1.0)
     etcd.kill(host, signal.SIGSTOP)
     try:
-        with pytest.raises(Unknown, match="no answer in time"):
+        with pytest.raises(OutcomeUnknown, match="no answer in time"):
             client.write(500)
         assert not client.usable
     finally:
@@ -103,6 +103,6 @@ def test_an_answer_that_settles_nothing_is_unknown(answer: bytes) -> None:
         theirs.sendall(answer)
         theirs.shutdown(socket.SHUT_WR)
         client = EtcdClients(1).connect(lambda port: ours, DEADLINE_S)
-        with pytest.raises(Unknown):
+        with pytest.raises(OutcomeUnknown):
             client.write(1)
         assert not client.usable

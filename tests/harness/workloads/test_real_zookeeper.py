@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import NO_NODE, NODE_EXISTS
 from tests.support.ensembles import Servers
 
@@ -30,14 +30,14 @@ def test_what_is_created_through_one_server_is_read_through_another(zookeeper: S
 def test_what_zookeeper_refuses_surely_did_not_happen(zookeeper: Servers) -> None:
     with zookeeper.client("n3") as client:
         client.create("/refused", b"")
-        with pytest.raises(Failed) as twice:
+        with pytest.raises(OperationFailed) as twice:
             client.create("/refused", b"")
         assert twice.value.code == NODE_EXISTS
-        with pytest.raises(Failed) as orphan:
+        with pytest.raises(OperationFailed) as orphan:
             client.create("/no-such-parent/child", b"")
         assert orphan.value.code == NO_NODE
         assert client.exists("/no-such-parent") is None
-        with pytest.raises(Failed):
+        with pytest.raises(OperationFailed):
             client.create("not a path", b"")
 
 
@@ -45,7 +45,7 @@ def test_a_stopped_server_leaves_a_write_unknown_within_the_deadline(zookeeper: 
     with zookeeper.client("n1") as client:
         zookeeper.kill("n1", signal.SIGSTOP)
         try:
-            with pytest.raises(Unknown):
+            with pytest.raises(OutcomeUnknown):
                 client.create("/stopped", b"", deadline_s=0.5)
             assert not client.usable
         finally:

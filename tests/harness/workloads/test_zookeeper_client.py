@@ -1,4 +1,4 @@
-"""The client against a peer that misbehaves, over a real socket pair: what is `Failed`, what is `Unknown`, and when."""
+"""The client against a peer that misbehaves, over a real socket pair: what is `OperationFailed`, what is `OutcomeUnknown`, and when."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from onethrone.harness.workloads.base import ClientError, Failed, Unknown
+from onethrone.harness.workloads.base import ClientError, OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import NO_NODE, WATCH_XID, ZooKeeperClient, four_letter_word
 
 Pair = tuple[socket.socket, socket.socket]
@@ -67,7 +67,7 @@ def test_no_session_means_that_nothing_can_have_happened(pair: Pair, answer: byt
     ours, theirs = pair
     theirs.sendall(answer)
     theirs.shutdown(socket.SHUT_WR)
-    with pytest.raises(Failed, match="no session"):
+    with pytest.raises(OperationFailed, match="no session"):
         ZooKeeperClient.connect(ours, 10)
     assert ours.fileno() == -1, "the connection is closed, not leaked"
 
@@ -75,7 +75,7 @@ def test_no_session_means_that_nothing_can_have_happened(pair: Pair, answer: byt
 def test_an_error_code_that_says_so_is_failed_and_the_session_lives_on(pair: Pair) -> None:
     client, theirs = connected(pair)
     theirs.sendall(reply(1, NO_NODE) + reply(2, body=struct.pack(">i1s", 1, b"x")))
-    with pytest.raises(Failed, match=r"NoNode") as caught:
+    with pytest.raises(OperationFailed, match=r"NoNode") as caught:
         client.get_data("/a")
     assert caught.value.code == NO_NODE
     assert client.get_data("/b") == b"x"
@@ -85,10 +85,10 @@ def test_an_error_code_that_says_so_is_failed_and_the_session_lives_on(pair: Pai
 def test_an_error_code_that_leaves_it_open_is_unknown_and_ends_the_session(pair: Pair, code: int) -> None:
     client, theirs = connected(pair)
     theirs.sendall(reply(1, code))
-    with pytest.raises(Unknown):
+    with pytest.raises(OutcomeUnknown):
         client.create("/a", b"")
     assert not client.usable
-    with pytest.raises(Failed, match="not sent"):
+    with pytest.raises(OperationFailed, match="not sent"):
         client.create("/b", b"")
 
 
@@ -101,7 +101,7 @@ def test_a_request_without_a_whole_answer_is_unknown(pair: Pair, answer: bytes) 
     client, theirs = connected(pair)
     theirs.sendall(answer)
     theirs.shutdown(socket.SHUT_WR)
-    with pytest.raises(Unknown):
+    with pytest.raises(OutcomeUnknown):
         client.get_data("/a")
     assert not client.usable
 
@@ -127,7 +127,7 @@ def test_a_peer_that_drips_bytes_does_not_stretch_the_deadline(pair: Pair) -> No
     thread.start()
     began = time.monotonic()
     try:
-        with pytest.raises(Unknown, match="no answer in time"):
+        with pytest.raises(OutcomeUnknown, match="no answer in time"):
             client.get_data("/a", deadline_s=0.5)
         assert time.monotonic() - began < 60
     finally:
@@ -137,7 +137,7 @@ def test_a_peer_that_drips_bytes_does_not_stretch_the_deadline(pair: Pair) -> No
 
 def test_a_peer_that_reads_nothing_does_not_hold_a_send_for_ever(pair: Pair) -> None:
     client, _ = connected(pair)
-    with pytest.raises(Unknown, match="sending"):
+    with pytest.raises(OutcomeUnknown, match="sending"):
         client.create("/a", bytes(32 << 20), deadline_s=0.5)
 
 
@@ -150,7 +150,7 @@ def test_abort_wakes_a_waiting_call(pair: Pair) -> None:
 
     thread = threading.Thread(target=abort_when_asked)
     thread.start()
-    with pytest.raises(Unknown):
+    with pytest.raises(OutcomeUnknown):
         client.create("/a", b"")
     thread.join()
 
@@ -163,10 +163,10 @@ def test_a_four_letter_word_gives_the_whole_answer_and_an_endless_one_fails(pair
     assert theirs.recv(10) == b"srvr"
 
     ours, theirs = socket.socketpair()
-    with theirs, pytest.raises(Failed):
+    with theirs, pytest.raises(OperationFailed):
         four_letter_word(ours, "srvr", 0.2)
 
 
 def test_errors_of_every_kind_are_zookeeper_errors() -> None:
-    assert issubclass(Failed, ClientError)
-    assert issubclass(Unknown, ClientError)
+    assert issubclass(OperationFailed, ClientError)
+    assert issubclass(OutcomeUnknown, ClientError)

@@ -124,9 +124,9 @@ def test_a_wrong_text_is_refused_with_the_reason_and_what_to_do(text: str, says:
     began = time.thread_time()
     with pytest.raises(UsageError) as caught:
         registry.parse(text)
-    assert says in caught.value.what
+    assert says in caught.value.message
     assert len(str(caught.value)) < 300
-    assert caught.value.remedy or "did you mean" in caught.value.what or "there are" in caught.value.what
+    assert caught.value.remedy or "did you mean" in caught.value.message or "there are" in caught.value.message
     assert time.thread_time() - began < 10
 
 

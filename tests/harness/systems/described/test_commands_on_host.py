@@ -19,10 +19,10 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.systems.described import commands_on_host
-from onethrone.harness.systems.described.clients import CommandClients
-from onethrone.harness.systems.described.commands_on_host import MARK
-from onethrone.harness.workloads.base import Failed, Unknown
+from onethrone.harness.systems.toml_system import commands_on_host
+from onethrone.harness.systems.toml_system.clients import CommandClients
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
 from tests.support.addresses import network
 
 PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]
@@ -50,7 +50,7 @@ class Server:
         return (self.folder / "server.log").read_text()
 
     def events(self) -> list[dict[str, Any]]:
-        return [json.loads(line.partition(MARK)[2]) for line in self.log.splitlines() if MARK in line]
+        return [json.loads(line.partition(PREFIX)[2]) for line in self.log.splitlines() if PREFIX in line]
 
     def wait(self, what: Callable[[], object], within_s: float = 60.0) -> None:
         until = time.monotonic() + within_s
@@ -94,7 +94,7 @@ def test_commands_run_unprivileged_among_their_files(python: str) -> None:
     with running(python, "id -un; cat conf/a.conf; echo more >> conf/a.conf; pwd", files=files) as server:
         assert server.process.wait(30) == 0
         user = USER if os.geteuid() == 0 else pwd.getpwuid(os.geteuid()).pw_name
-        printed = [line for line in server.log.splitlines() if MARK not in line]
+        printed = [line for line in server.log.splitlines() if PREFIX not in line]
         assert printed == [user, "hello", str(server.folder / "data")]
 
 
@@ -180,10 +180,10 @@ def test_clients_write_and_read_with_commands(python: str) -> None:
         assert client.read(2) == 2
         assert client.read(7) is None
         assert sorted(client.read_all(60)) == [1, 2, 30]
-        with pytest.raises(Failed):
+        with pytest.raises(OperationFailed):
             client.write(4)
         assert client.usable
-        with pytest.raises(Unknown):
+        with pytest.raises(OutcomeUnknown):
             client.write(5)
         assert not client.usable
         client.close()

@@ -18,25 +18,25 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.base import (
-    Complaint,
     Ensemble,
-    Follow,
-    Place,
+    LogParser,
+    Node,
     ProcessStarted,
-    Said,
-    Statement,
+    ReportedError,
+    ServerReport,
+    StateReport,
     System,
-    Unreadable,
+    UnreadableLine,
 )
-from onethrone.harness.systems.described.commands_on_host import MARK
-from onethrone.harness.systems.described.description import read
-from onethrone.harness.systems.described.here import started
-from onethrone.harness.systems.described.patterns import Pattern
-from onethrone.harness.systems.described.trial import Trial
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.systems.toml_system.explain import LogExplainer
+from onethrone.harness.systems.toml_system.local_server import run_local_server
+from onethrone.harness.systems.toml_system.patterns import Pattern
+from onethrone.harness.systems.toml_system.schema import read
 from tests.support.addresses import network
 from tests.support.campaigns import until
 
-PLACES = {f"n{sid}": Place(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
+PLACES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run/7") for sid in (1, 2, 3)}
 
 THING = r"""
 start = "thingd --me {id} --peers {peers} --friends {others} --join {first} ${HOME}"
@@ -70,7 +70,7 @@ def made(folder: Path, text: str) -> System:
     """The system that this text describes."""
     path = folder / f"thing{time.monotonic_ns()}.toml"
     path.write_text(text)
-    return registry.make(str(path), None, Ensemble(PLACES))
+    return registry.create(str(path), None, Ensemble(PLACES))
 
 
 def refused(folder: Path, text: str) -> list[str]:
@@ -79,12 +79,12 @@ def refused(folder: Path, text: str) -> list[str]:
     return [line.partition(".toml:")[2] for line in str(caught.value).splitlines()]
 
 
-def said(log: Follow, *lines: str) -> list[Statement]:
-    return [statement for line in lines for statement in log.read(line)]
+def said(log: LogParser, *lines: str) -> list[ServerReport]:
+    return [statement for line in lines for statement in log.parse(line)]
 
 
-def states(log: Follow, *lines: str) -> list[tuple[str, str | None, int | None, bool | None]]:
-    found = [statement for statement in said(log, *lines) if isinstance(statement, Said)]
+def states(log: LogParser, *lines: str) -> list[tuple[str, str | None, int | None, bool | None]]:
+    found = [statement for statement in said(log, *lines) if isinstance(statement, StateReport)]
     return [(one.role, one.leader, one.epoch, one.established) for one in found]
 
 
@@ -92,11 +92,11 @@ def states(log: Follow, *lines: str) -> list[tuple[str, str | None, int | None, 
 
 
 @pytest.fixture
-def log(tmp_path: Path) -> Follow:
-    return made(tmp_path, THING).follow("n2")
+def log(tmp_path: Path) -> LogParser:
+    return made(tmp_path, THING).log_parser("n2")
 
 
-def test_lines_say_who_leads_whom_in_which_epoch(log: Follow) -> None:
+def test_lines_say_who_leads_whom_in_which_epoch(log: LogParser) -> None:
     lines = ("election begins", "noise", "n1 leads term 4", "election begins", "I lead term 5", "somebody leads")
     assert states(log, *lines) == [
         ("LOOKING", None, None, False),
@@ -107,47 +107,47 @@ def test_lines_say_who_leads_whom_in_which_epoch(log: Follow) -> None:
     ]
 
 
-def test_a_server_that_names_itself_as_the_leader_leads(log: Follow) -> None:
+def test_a_server_that_names_itself_as_the_leader_leads(log: LogParser) -> None:
     assert states(log, "n2 leads term 4") == [("LEADING", "n2", 4, True)]
 
 
-def test_a_server_takes_part_from_when_it_first_says_what_it_is(log: Follow) -> None:
+def test_a_server_takes_part_from_when_it_first_says_what_it_is(log: LogParser) -> None:
     assert said(log, "booting") == []
-    assert [type(one) for one in said(log, "election begins")] == [ProcessStarted, Said]
-    assert [type(one) for one in said(log, f'{MARK}{{"started": 7}}', "booting", "election begins")] == [
+    assert [type(one) for one in said(log, "election begins")] == [ProcessStarted, StateReport]
+    assert [type(one) for one in said(log, f'{PREFIX}{{"started": 7}}', "booting", "election begins")] == [
         ProcessStarted,
-        Said,
+        StateReport,
     ]
 
 
 def test_with_ready_it_takes_part_when_that_succeeds_and_nothing_is_lost(tmp_path: Path) -> None:
-    log = made(tmp_path, f'ready = "true"\n{THING}').follow("n2")
+    log = made(tmp_path, f'ready = "true"\n{THING}').log_parser("n2")
     assert said(log, "I lead term 4", "election begins") == []
-    found = said(log, f'{MARK}{{"ready": true}}', "I lead term 5")
-    assert [type(one) for one in found] == [ProcessStarted, Said, Said, Said]
+    found = said(log, f'{PREFIX}{{"ready": true}}', "I lead term 5")
+    assert [type(one) for one in found] == [ProcessStarted, StateReport, StateReport, StateReport]
 
 
-def test_a_vote_is_a_statement_of_its_own(log: Follow) -> None:
+def test_a_vote_is_a_statement_of_its_own(log: LogParser) -> None:
     *_, vote = said(log, "vote for n3 in 6")
-    assert isinstance(vote, Said)
+    assert isinstance(vote, StateReport)
     assert vote.granted is not None
     assert (vote.role, vote.granted.epoch, vote.granted.leader) == ("LOOKING", 6, "n3")
 
 
-def test_what_is_complained_of_has_a_signature_without_times_and_numbers(log: Follow) -> None:
+def test_what_is_complained_of_has_a_signature_without_times_and_numbers(log: LogParser) -> None:
     (complaint,) = said(log, "12:03:04 panic in line 17")
-    assert isinstance(complaint, Complaint)
+    assert isinstance(complaint, ReportedError)
     assert (complaint.signature, complaint.line) == ("panic in line N", "12:03:04 panic in line 17")
 
 
 def test_an_epoch_with_the_prefix_0x_is_hexadecimal(tmp_path: Path) -> None:
     hexadecimal = THING.replace(r"I lead term (?P<epoch>\d+)", "zxid (?P<epoch>0x[0-9a-f]+)00000000")
-    assert states(made(tmp_path, hexadecimal).follow("n2"), "zxid 0x1f00000000") == [("LEADING", "n2", 31, True)]
+    assert states(made(tmp_path, hexadecimal).log_parser("n2"), "zxid 0x1f00000000") == [("LEADING", "n2", 31, True)]
 
 
-def test_an_epoch_of_thousands_of_digits_is_unreadable(log: Follow) -> None:
+def test_an_epoch_of_thousands_of_digits_is_unreadable(log: LogParser) -> None:
     (unreadable,) = said(log, f"I lead term {'9' * 5000}")
-    assert isinstance(unreadable, Unreadable)
+    assert isinstance(unreadable, UnreadableLine)
 
 
 def test_a_pattern_of_several_lines_is_one_event_in_a_log() -> None:
@@ -168,29 +168,29 @@ def test_no_pattern_takes_longer_than_its_text_allows() -> None:
 
 
 def answer(text: str | None, at_s: float = 1.0, took_s: float = 0.25) -> str:
-    return MARK + json.dumps({"answer": text, "at_s": at_s, "took_s": took_s})
+    return PREFIX + json.dumps({"answer": text, "at_s": at_s, "took_s": took_s})
 
 
 LEADER, FOLLOWER = '{"term": 5, "role": "leader"}', '{"leader": "n1", "term": 5}'
 
 
 @pytest.fixture
-def asked(tmp_path: Path) -> Follow:
-    return made(tmp_path, ASKED).follow("n2")
+def asked(tmp_path: Path) -> LogParser:
+    return made(tmp_path, ASKED).log_parser("n2")
 
 
-def test_all_of_an_answer_is_of_one_instant_and_two_answers_are_never_combined(asked: Follow) -> None:
+def test_all_of_an_answer_is_of_one_instant_and_two_answers_are_never_combined(asked: LogParser) -> None:
     assert states(asked, answer(LEADER)) == [("LEADING", "n2", 5, True)]
     assert states(asked, answer('{"role": "leader"}'), answer('{"term": 6}')) == [("LEADING", "n2", 5, None)]
 
 
-def test_an_answer_is_true_at_some_time_while_it_was_awaited(asked: Follow) -> None:
+def test_an_answer_is_true_at_some_time_while_it_was_awaited(asked: LogParser) -> None:
     *_, state = said(asked, answer(LEADER, took_s=0.25))
-    assert isinstance(state, Said)
+    assert isinstance(state, StateReport)
     assert state.at.error_ns == 250_000_000
 
 
-def test_a_server_that_does_not_answer_is_accused_of_nothing(asked: Follow) -> None:
+def test_a_server_that_does_not_answer_is_accused_of_nothing(asked: LogParser) -> None:
     """A leader that was silent for one answer is not established a second time, and a follower follows whom it may."""
     assert states(asked, answer(LEADER), answer(None), answer(LEADER)) == [
         ("LEADING", "n2", 5, True),
@@ -203,15 +203,15 @@ def test_a_server_that_does_not_answer_is_accused_of_nothing(asked: Follow) -> N
     ]
 
 
-def test_a_long_silence_is_unreadable_so_that_the_verdict_is_unknown(asked: Follow) -> None:
+def test_a_long_silence_is_unreadable_so_that_the_verdict_is_unknown(asked: LogParser) -> None:
     before = [answer("booting", at_s) for at_s in range(100)]
     assert said(asked, *before) == []
     *_, last = said(asked, answer(LEADER, 100), *(answer("what?", at_s) for at_s in range(101, 113)))
-    assert isinstance(last, Unreadable)
+    assert isinstance(last, UnreadableLine)
     assert "no pattern matches" in last.why
 
 
-def test_lines_of_the_log_say_nothing_where_answers_do(asked: Follow) -> None:
+def test_lines_of_the_log_say_nothing_where_answers_do(asked: LogParser) -> None:
     assert said(asked, LEADER) == []
 
 
@@ -219,7 +219,7 @@ def test_lines_of_the_log_say_nothing_where_answers_do(asked: Follow) -> None:
 
 
 def test_placeholders_have_the_values_of_each_host(tmp_path: Path) -> None:
-    commands = json.loads(made(tmp_path, THING).life().files("n2")["commands.json"])
+    commands = json.loads(made(tmp_path, THING).lifecycle().files("n2")["commands.json"])
     assert commands["start"] == (
         "thingd --me n2 --peers n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000 "
         "--friends n1=10.0.0.1:7000,n3=10.0.0.3:7000 --join 10.0.0.1 ${HOME}"
@@ -337,7 +337,7 @@ def test_a_server_is_started_here_to_try_every_command(tmp_path: Path, monkeypat
         return None
 
     monkeypatch.setattr(socket, "create_connection", lambda *to: until(lambda: connected(*to), "it listens", 60))
-    monkeypatch.setattr("onethrone.harness.systems.described.here.CLIENT_S", 60.0)
+    monkeypatch.setattr("onethrone.harness.systems.toml_system.local_server.CLIENT_S", 60.0)
     (tmp_path / "thing.toml").write_text(
         """
 start = "echo I lead term 3; touch said; sleep 1000"
@@ -349,15 +349,15 @@ read_all = "ls no-such-folder"
 leads = 'lead term (?P<epoch>\\d+)'
 """
     )
-    described, log, said = started(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
-    assert [understood.words for understood in Trial(described, "n1").read(log)] == ["leads epoch 3"]
+    described, log, said = run_local_server(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
+    assert [understood.words for understood in LogExplainer(described, "n1").read(log)] == ["leads epoch 3"]
     assert said[:2] == ["[clients] write: wrote 1", "[clients] read: found 1"]
     assert said[2].startswith("[clients] read_all: failed: ls: ")
 
 
 def test_a_server_that_does_not_start_is_said_to_have_ended(tmp_path: Path) -> None:
     (tmp_path / "thing.toml").write_text('start = "no-such-thing"\nsays.leads = "x"\n')
-    _, log, (said,) = started(read(tmp_path / "thing.toml"), 30.0)
+    _, log, (said,) = run_local_server(read(tmp_path / "thing.toml"), 30.0)
     assert said.endswith("with exit code 127")
     assert "no-such-thing" in log
 

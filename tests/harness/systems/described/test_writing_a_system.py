@@ -18,7 +18,7 @@ from onethrone.harness.plan.file import load
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.base import Ensemble, Place, Said
+from onethrone.harness.systems.base import Ensemble, Node, StateReport
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.lab
@@ -82,18 +82,18 @@ def test_the_log_of_the_run_says_which_lines_became_what(run: Path) -> None:
 
 def judged(logs: dict[str, str], folder: Path) -> Verdict:
     """The verdict on servers that print these logs, one after the other."""
-    ensemble = Ensemble({host: Place(host, sid) for sid, host in enumerate(HOSTS, 1)})
-    system = registry.make(str(ROOT / EXAMPLE), None, ensemble)
-    sids = {system.identity(host): place.sid for host, place in ensemble.places.items()}
+    ensemble = Ensemble({host: Node(host, sid) for sid, host in enumerate(HOSTS, 1)})
+    system = registry.create(str(ROOT / EXAMPLE), None, ensemble)
+    sids = {system.identity(host): place.sid for host, place in ensemble.nodes.items()}
     folder.mkdir()
     record = Recorder(folder / "history.jsonl")
     record.note("controller", "info", "run", run_value("forged", 1, system, ensemble))
     for host, log in logs.items():
-        follow = system.follow(host)
+        follow = system.log_parser(host)
         for line in log.splitlines():
-            for said in follow.read(line):
-                if isinstance(said, Said):
-                    record.note(host, "info", "state", said.value(ensemble.places[host].sid, sids))
+            for said in follow.parse(line):
+                if isinstance(said, StateReport):
+                    record.note(host, "info", "state", said.value(ensemble.nodes[host].sid, sids))
     record.note("controller", "info", "end", {"complete": True, "streams": {}})
     record.close()
     return check(folder)

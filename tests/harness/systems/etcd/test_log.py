@@ -7,7 +7,15 @@ from collections.abc import Iterator
 
 import pytest
 
-from onethrone.harness.systems.base import Complaint, Ensemble, Place, ProcessStarted, Said, Statement, Unreadable
+from onethrone.harness.systems.base import (
+    Ensemble,
+    Node,
+    ProcessStarted,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
+)
 from onethrone.harness.systems.etcd.log import EtcdLog
 from onethrone.harness.systems.etcd.system import Etcd, EtcdSettings
 
@@ -20,14 +28,14 @@ def line(message: str, level: str = "info", **more: str) -> str:
     )
 
 
-def read(*lines: str) -> list[Statement]:
+def read(*lines: str) -> list[ServerReport]:
     log = EtcdLog()
-    return [statement for text in lines for statement in log.read(text)]
+    return [statement for text in lines for statement in log.parse(text)]
 
 
 def said(*messages: str) -> Iterator[tuple[str, str | None, int | None, bool | None]]:
     for statement in read(*map(line, messages)):
-        assert isinstance(statement, Said)
+        assert isinstance(statement, StateReport)
         yield statement.role, statement.leader, statement.epoch, statement.established
 
 
@@ -55,13 +63,13 @@ def test_only_a_leaders_term_counts_as_stored() -> None:
         line(f"{N2} became follower at term 4"),
         line(f"raft.node: {N2} elected leader {N1} at term 4"),
     )
-    assert isinstance(before, Said)
-    assert isinstance(after, Said)
-    assert "accepted_epoch" not in before.more
-    assert "accepted_epoch" not in after.more
+    assert isinstance(before, StateReport)
+    assert isinstance(after, StateReport)
+    assert "accepted_epoch" not in before.extra
+    assert "accepted_epoch" not in after.extra
     (leads,) = read(line(f"{N2} became leader at term 5"))
-    assert isinstance(leads, Said)
-    assert leads.more["accepted_epoch"] == 5
+    assert isinstance(leads, StateReport)
+    assert leads.extra["accepted_epoch"] == 5
 
 
 def test_a_line_is_dated_within_its_millisecond() -> None:
@@ -78,7 +86,7 @@ def test_what_etcd_reports_as_wrong_is_a_complaint_with_one_signature() -> None:
         "panic: tocommit(17) is out of range [lastIndex(12)]",
         "goroutine 1 [running]:",
     )
-    assert [complaint.signature for complaint in found if isinstance(complaint, Complaint)] == [
+    assert [complaint.signature for complaint in found if isinstance(complaint, ReportedError)] == [
         "failed to save: write wal: N bytes short",
         "failed to save: write wal: N bytes short",
         "panic: tocommit(N) is out of range [lastIndex(N)]",
@@ -90,7 +98,7 @@ def test_what_etcd_reports_as_wrong_is_a_complaint_with_one_signature() -> None:
 )
 def test_a_line_that_was_cut_is_unreadable(text: str) -> None:
     (statement,) = read(text)
-    assert isinstance(statement, Unreadable)
+    assert isinstance(statement, UnreadableLine)
 
 
 def test_a_message_that_quotes_another_says_nothing() -> None:
@@ -108,7 +116,9 @@ def test_a_follower_whose_leader_wins_the_next_term_goes_on_following() -> None:
         "c3 became follower at term 28",
     )
     lines = [f'{{"ts": "2026-12-25T02:10:27.800Z", "msg": "{message}"}}' for message in messages]
-    found = [(one.role, one.leader, one.epoch) for text in lines for one in log.read(text) if isinstance(one, Said)]
+    found = [
+        (one.role, one.leader, one.epoch) for text in lines for one in log.parse(text) if isinstance(one, StateReport)
+    ]
     assert found == [("FOLLOWING", "a1", 21), ("FOLLOWING", None, 26), ("FOLLOWING", None, 27), ("LOOKING", None, None)]
 
 
@@ -117,5 +127,5 @@ def test_a_follower_whose_leader_wins_the_next_term_goes_on_following() -> None:
 )
 def test_pre_vote_is_left_to_the_release_unless_the_plan_sets_it(pre_vote: bool | None, options: list[str]) -> None:
     settings = EtcdSettings() if pre_vote is None else EtcdSettings(pre_vote=pre_vote)
-    command = Etcd(settings, Ensemble({"n1": Place("n1", 1)})).command("n1")
+    command = Etcd(settings, Ensemble({"n1": Node("n1", 1)})).command("n1")
     assert [word for word in command.argv if "pre-vote" in word] == options

@@ -16,36 +16,36 @@ from pathlib import Path
 from onethrone.checker.history.op import Op, encode
 from onethrone.checker.verdict import check
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems.base import Ensemble, HostTime, Place, Said
+from onethrone.harness.systems.base import Ensemble, HostTime, Node, StateReport
 from onethrone.harness.systems.etcd.system import Etcd, EtcdSettings
 
 RECORDED = Path(__file__).with_name("etcd_polls")
-THREE = Ensemble({f"n{sid}": Place(f"n{sid}", sid, f"127.203.0.{sid}") for sid in (1, 2, 3)})
+THREE = Ensemble({f"n{sid}": Node(f"n{sid}", sid, f"127.203.0.{sid}") for sid in (1, 2, 3)})
 ETCD = Etcd(EtcdSettings(peer_port=22380), THREE)
 
 
-def polled() -> Iterator[tuple[str, Said]]:
+def polled() -> Iterator[tuple[str, StateReport]]:
     for poll in map(json.loads, (RECORDED / "status.jsonl").read_text().splitlines()):
         host, answer = poll["host"], poll["answer"]
         if answer.get("leader") == answer["header"]["member_id"]:
             at = HostTime(wall_ns=poll["wall_ns"])
-            yield host, Said(at, "LEADING", ETCD.identity(host), int(answer["raftTerm"]), established=True)
+            yield host, StateReport(at, "LEADING", ETCD.identity(host), int(answer["raftTerm"]), established=True)
 
 
-def logged() -> Iterator[tuple[str, Said]]:
-    for host in THREE.places:
-        log = ETCD.follow(host)
+def logged() -> Iterator[tuple[str, StateReport]]:
+    for host in THREE.nodes:
+        log = ETCD.log_parser(host)
         for line in (RECORDED / f"{host}.log").read_text().splitlines():
-            yield from ((host, said) for said in log.read(line) if isinstance(said, Said))
+            yield from ((host, said) for said in log.parse(line) if isinstance(said, StateReport))
 
 
-def broken(statements: Iterable[tuple[str, Said]], folder: Path) -> list[str]:
+def broken(statements: Iterable[tuple[str, StateReport]], folder: Path) -> list[str]:
     """The promises that a history of these statements breaks."""
-    sid_of = {ETCD.identity(host): place.sid for host, place in THREE.places.items()}
+    sid_of = {ETCD.identity(host): place.sid for host, place in THREE.nodes.items()}
     dated = sorted(((said.at.wall_ns or 0, host, said) for host, said in statements), key=lambda one: one[0])
     ops = [Op(0, 0, "controller", "info", "run", run_value("etcd", 1, ETCD, THREE))]
     for wall_ns, host, said in dated:
-        value = said.value(THREE.places[host].sid, sid_of)
+        value = said.value(THREE.nodes[host].sid, sid_of)
         ops.append(Op(len(ops), wall_ns - dated[0][0], host, "info", "state", value))
     (folder / "history.jsonl").write_bytes(b"".join(encode(op).rstrip() + b"\n" for op in ops))
     return [violation.promise for violation in check(folder).violations]

@@ -17,18 +17,18 @@ from onethrone.checker.reported_errors import describe_count
 from onethrone.harness import UsageError
 from onethrone.harness.systems import pypi, registry
 from onethrone.harness.systems.base import (
-    Complaint,
     Ensemble,
     GrantedEpoch,
-    GroupMade,
+    GroupCreated,
     HostTime,
-    Inspected,
-    Place,
+    Node,
     ProcessStarted,
-    Said,
-    Statement,
-    Stored,
-    Unreadable,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    StoredState,
+    SupportsInspection,
+    UnreadableLine,
 )
 from onethrone.harness.systems.nats import release, tap
 from onethrone.harness.systems.nats.log import NatsLog
@@ -47,14 +47,14 @@ def raft(*messages: str, server: str = N2, group: str = "S1") -> list[str]:
     return [line(f"RAFT [{server} - {group}] {message}") for message in messages]
 
 
-def read(*lines: str) -> list[Statement]:
+def read(*lines: str) -> list[ServerReport]:
     log = NatsLog(SIDS)
-    return [statement for text in lines for statement in log.read(text)]
+    return [statement for text in lines for statement in log.parse(text)]
 
 
 def said(*lines: str) -> Iterator[tuple[str, str | None, int | None, GrantedEpoch | None]]:
     for statement in read(*lines):
-        assert isinstance(statement, Said)
+        assert isinstance(statement, StateReport)
         yield statement.role, statement.leader, statement.epoch, statement.granted
 
 
@@ -73,7 +73,7 @@ def test_a_server_leads_in_the_term_of_its_request_with_the_votes_of_that_term()
         ("LOOKING", None, None, None), ("LOOKING", None, None, own), ("LEADING", N2, 1, own),
     ]  # fmt: skip
     leads = read(*WINS)[-1]
-    assert isinstance(leads, Said)
+    assert isinstance(leads, StateReport)
     assert leads.established
     assert leads.group == "S1"
     assert leads.value(2, SIDS)["evidence"] == {"votes": [2, 3], "epoch_acks": [2, 3]}
@@ -89,8 +89,8 @@ def test_votes_of_an_earlier_term_are_no_evidence() -> None:
         server=N3,
     )
     leads = read(*late)[-1]
-    assert isinstance(leads, Said)
-    assert (leads.epoch, leads.more["evidence"]["votes"]) == (7, [3])
+    assert isinstance(leads, StateReport)
+    assert (leads.epoch, leads.extra["evidence"]["votes"]) == (7, [3])
 
 
 def test_a_vote_counts_when_it_was_granted_and_is_of_the_term_that_was_asked_for() -> None:
@@ -130,21 +130,21 @@ def test_groups_are_apart_and_forgotten_with_the_process_that_was_in_them() -> N
     made = "JetStream cluster creating raft group:&{Name:S1 Peers:[BXScrY9i fjFyEjc1 44jzkV9D] Storage:File}"
     other = raft("Started", "Switching to leader", group="_meta_")
     found = read(line(made), *WINS, *other, line("Starting nats-server", "INF"), *raft("Started"))
-    assert found[0] == GroupMade("S1", [N3, N1, N2])
-    assert GroupMade("_meta_", (N1, N2, N3)) in found
-    of_meta = [statement for statement in found if isinstance(statement, Said) and statement.group == "_meta_"]
+    assert found[0] == GroupCreated("S1", [N3, N1, N2])
+    assert GroupCreated("_meta_", (N1, N2, N3)) in found
+    of_meta = [statement for statement in found if isinstance(statement, StateReport) and statement.group == "_meta_"]
     assert [(one.role, one.epoch, one.established) for one in of_meta] == [
         ("LOOKING", None, False), ("LEADING", None, False),
     ], "a term that nobody said is not made up"  # fmt: skip
     assert isinstance(found[-2], ProcessStarted)
-    assert isinstance(found[-1], Said)
+    assert isinstance(found[-1], StateReport)
     assert (found[-1].role, found[-1].granted) == ("LOOKING", None)
 
 
 def test_a_group_that_starts_with_its_size_is_known() -> None:
     """As 2.12.8 says it, and 2.15.1."""
     (made, *_) = read(*raft("Started (cluster size 2, quorum 2)", group="_meta_"))
-    assert made == GroupMade("_meta_", (N1, N2, N3))
+    assert made == GroupCreated("_meta_", (N1, N2, N3))
 
 
 def test_a_line_is_dated_within_a_microsecond() -> None:
@@ -164,7 +164,7 @@ def test_errors_are_complaints_but_those_of_connections_which_faults_cut() -> No
         "goroutine 1 [running]:",
         "[signal SIGSEGV: segmentation violation]",
     )
-    assert [one.signature for one in found if isinstance(one, Complaint)] == [
+    assert [one.signature for one in found if isinstance(one, ReportedError)] == [
         "RAFT [fjFyEjc1 - S1] Critical write error: write N bytes: no space left on device",
         "panic: runtime error: index out of range [N]",
     ]
@@ -174,7 +174,7 @@ def test_errors_are_complaints_but_those_of_connections_which_faults_cut() -> No
 @pytest.mark.parametrize("text", [WINS[0][:30], WINS[0].replace("12/19", "13/19")])
 def test_a_line_that_was_cut_is_unreadable(text: str) -> None:
     (statement,) = read(text)
-    assert isinstance(statement, Unreadable)
+    assert isinstance(statement, UnreadableLine)
 
 
 # ---- tav.idx ----
@@ -204,12 +204,12 @@ def test_the_vote_of_the_term_before_is_not_taken_for_one_of_the_new_term() -> N
 def test_a_file_that_is_just_written_says_nothing_and_one_that_stays_empty_has_lost_all() -> None:
     empty = dict.fromkeys(file(1), b"")
     assert watched(file(3, N1), empty, file(4, N1)) == [GrantedEpoch(3, N1), GrantedEpoch(4, N1)]
-    assert list(VoteFiles(N1).left(empty)) == [Stored(0, None, GrantedEpoch(0, None), "S1")]
-    assert list(VoteFiles(N1).left(file(5, N2))) == [Stored(5, None, GrantedEpoch(5, N2), "S1")]
+    assert list(VoteFiles(N1).left(empty)) == [StoredState(0, None, GrantedEpoch(0, None), "S1")]
+    assert list(VoteFiles(N1).left(file(5, N2))) == [StoredState(5, None, GrantedEpoch(5, N2), "S1")]
 
 
 def test_a_server_is_known_in_its_cluster_by_the_hash_of_its_name() -> None:
-    system = registry.make("nats", None, Ensemble({f"n{sid}": Place(f"n{sid}", sid) for sid in (1, 2, 3)}))
+    system = registry.create("nats", None, Ensemble({f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}))
     assert [system.identity(host) for host in ("n1", "n2", "n3")] == [N1, N2, N3]
 
 
@@ -225,9 +225,9 @@ def test_two_servers_that_send_messages_as_leaders_of_one_term_are_named(tmp_pat
     for host, lines in heard.items():
         (tmp_path / host).mkdir()
         (tmp_path / host / "411.jsonl").write_text("\n".join(lines))
-    places = {f"n{sid}": Place(f"n{sid}", sid) for sid in (1, 2, 3)}
-    life = registry.make("nats", None, Ensemble(places)).life()
-    assert isinstance(life, Inspected)
+    places = {f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}
+    life = registry.create("nats", None, Ensemble(places)).lifecycle()
+    assert isinstance(life, SupportsInspection)
     [(host, complaint)] = life.inspect({host: tmp_path / host for host in heard})
     assert (host, complaint.line) == ("n2", "n2 and n3 sent messages as leaders of S1 in term 2")
     assert describe_count(2, complaint.signature) == "2 second leaders in a term on the wire"
@@ -238,9 +238,9 @@ def test_two_servers_that_send_messages_as_leaders_of_one_term_are_named(tmp_pat
 
 
 def test_more_replicas_than_hosts_are_refused() -> None:
-    places = {f"n{sid}": Place(f"n{sid}", sid) for sid in (1, 2, 3)}
+    places = {f"n{sid}": Node(f"n{sid}", sid) for sid in (1, 2, 3)}
     with pytest.raises(UsageError, match="5 replicas of a stream need as many hosts, not 3"):
-        registry.make("nats", NatsSettings(replicas=5), Ensemble(places))
+        registry.create("nats", NatsSettings(replicas=5), Ensemble(places))
 
 
 def test_what_hosts_run_is_fit_for_an_old_python_and_says_what_failed(tmp_path: Path) -> None:
@@ -261,7 +261,7 @@ def test_a_release_that_cannot_be_had_is_refused_with_what_to_do(monkeypatch: py
     monkeypatch.setattr(release, "_version_of", lambda path: "")  # nothing is installed
     for version, says in (("newest", "'newest' is not a version"), ("2.9.10", "Install Debian's package nats-server")):
         with pytest.raises(UsageError, match=says):
-            registry.make("nats", NatsSettings(version), Ensemble({}))
+            registry.create("nats", NatsSettings(version), Ensemble({}))
 
 
 def test_debians_release_comes_before_those_of_pypi(monkeypatch: pytest.MonkeyPatch) -> None:

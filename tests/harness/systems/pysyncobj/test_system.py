@@ -19,7 +19,15 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.systems import pypi
-from onethrone.harness.systems.base import Complaint, GrantedEpoch, ProcessStarted, Said, Statement, Stored, Unreadable
+from onethrone.harness.systems.base import (
+    GrantedEpoch,
+    ProcessStarted,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    StoredState,
+    UnreadableLine,
+)
 from onethrone.harness.systems.pysyncobj import journal_meta, release
 from onethrone.harness.systems.pysyncobj.events import PySyncObjEvents
 from onethrone.harness.systems.pysyncobj.system import PySyncObjSettings
@@ -29,15 +37,15 @@ from tests.support.addresses import network
 N1, N2 = "10.0.0.1:4321", "10.0.0.2:4321"
 
 
-def read(*events: dict[str, object] | str) -> list[Statement]:
+def read(*events: dict[str, object] | str) -> list[ServerReport]:
     log = PySyncObjEvents()
     lines = [event if isinstance(event, str) else json.dumps({"at": 5, **event}) for event in events]
-    return [statement for line in lines for statement in log.read(line)]
+    return [statement for line in lines for statement in log.parse(line)]
 
 
-def state(role: int, term: int, leader: str | None, vote: list[object] | None = None) -> Said:
+def state(role: int, term: int, leader: str | None, vote: list[object] | None = None) -> StateReport:
     (said,) = read({"role": role, "term": term, "leader": leader, "vote": vote})
-    assert isinstance(said, Said)
+    assert isinstance(said, StateReport)
     return said
 
 
@@ -51,7 +59,7 @@ def test_only_a_leader_is_established_in_its_term() -> None:
 def test_a_server_without_a_leader_follows_nobody_whether_it_campaigns_or_not() -> None:
     for said in (state(0, 7, None), state(1, 8, None)):
         assert (said.role, said.leader, said.epoch, said.established) == ("LOOKING", None, None, False)
-    assert state(1, 8, None).more == {"accepted_epoch": 8}
+    assert state(1, 8, None).extra == {"accepted_epoch": 8}
 
 
 def test_the_vote_is_that_of_the_term_in_which_it_was_sent() -> None:
@@ -64,19 +72,19 @@ def test_starts_and_errors_are_told_apart_from_lines_that_are_damaged() -> None:
         {"started": 411}, {"error": "a step failed: 7 of 9"}, '{"at": 5, "ro', {"role": 3, "term": 1}
     )
     assert isinstance(started, ProcessStarted)
-    assert isinstance(error, Complaint)
+    assert isinstance(error, ReportedError)
     assert error.signature == "a step failed: N of N"
-    assert isinstance(cut, Unreadable)
-    assert isinstance(wrong, Unreadable)
+    assert isinstance(cut, UnreadableLine)
+    assert isinstance(wrong, UnreadableLine)
 
 
 def test_the_disk_holds_the_term_and_the_vote_since_0_3_16() -> None:
-    def stored(meta: dict[str, object]) -> list[Stored]:
+    def stored(meta: dict[str, object]) -> list[StoredState]:
         return list(journal_meta.read({journal_meta.PATH: pickle.dumps(meta, 2)}))
 
     new = {"raftCommitIndex": 300, "currentTerm": 70_000, "votedForNodeId": N2}
-    assert stored(new) == [Stored(70_000, granted=GrantedEpoch(70_000, N2))]
-    assert stored({"currentTerm": 3, "votedForNodeId": None}) == [Stored(3, granted=GrantedEpoch(3, None))]
+    assert stored(new) == [StoredState(70_000, granted=GrantedEpoch(70_000, N2))]
+    assert stored({"currentTerm": 3, "votedForNodeId": None}) == [StoredState(3, granted=GrantedEpoch(3, None))]
     assert stored({"raftCommitIndex": 300}) == []
     assert list(journal_meta.read({})) == []
 
@@ -160,7 +168,7 @@ def test_a_server_alone_keeps_what_it_acknowledged_when_it_is_killed(
             finally:
                 server.kill()
     log = PySyncObjEvents()
-    said = [one for line in (tmp_path / "events.jsonl").read_text().splitlines() for one in log.read(line)]
+    said = [one for line in (tmp_path / "events.jsonl").read_text().splitlines() for one in log.parse(line)]
     assert sum(isinstance(one, ProcessStarted) for one in said) == 2
-    terms = [one.epoch for one in said if isinstance(one, Said) and one.established]
+    terms = [one.epoch for one in said if isinstance(one, StateReport) and one.established]
     assert terms == ([1, 2] if version == "0.3.17" else [1, 1]), "up to 0.3.15 the library forgets its term"

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from onethrone.harness.systems.base import Ensemble, Place, Said, Statement
+from onethrone.harness.systems.base import Ensemble, Node, ServerReport, StateReport
 from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
-PLACES = {f"n{sid}": Place(f"n{sid}", sid, f"10.42.0.{sid}", "/run") for sid in range(1, 8)}
+PLACES = {f"n{sid}": Node(f"n{sid}", sid, f"10.42.0.{sid}", "/run") for sid in range(1, 8)}
 PEER = "QuorumPeer[myid={sid}](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):QuorumPeer"
 LEARNER = "QuorumPeer[myid={sid}](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):Learner"
 LEADER = "QuorumPeer[myid={sid}](plain=[0:0:0:0:0:0:0:0]:2181)(secure=disabled):Leader"
@@ -27,7 +27,7 @@ class Server:
             f"n{sid}",
         )
         self.lines = 0
-        self.statements: list[Statement] = []
+        self.statements: list[ServerReport] = []
 
     def line(self, source: str, message: str) -> str:
         self.lines += 1
@@ -35,22 +35,22 @@ class Server:
         time = f"2026-12-01 16:09:{second:02},{ms:03}"
         return f"{time} [myid:{self.sid}] - INFO  [{source.format(sid=self.sid)}] - {message}"
 
-    def read(self, line: str) -> list[Statement]:
-        found = list(self.log.read(line))
+    def parse(self, line: str) -> list[ServerReport]:
+        found = list(self.log.parse(line))
         self.statements += found
         return found
 
     def logs(self, *lines: tuple[str, str]) -> Server:
         for source, message in lines:
-            self.read(self.line(source, message))
+            self.parse(self.line(source, message))
         return self
 
     @property
-    def states(self) -> list[Said]:
-        return [statement for statement in self.statements if isinstance(statement, Said)]
+    def states(self) -> list[StateReport]:
+        return [statement for statement in self.statements if isinstance(statement, StateReport)]
 
     @property
-    def last(self) -> Said:
+    def last(self) -> StateReport:
         return self.states[-1]
 
     def established(self) -> list[int | None]:

@@ -8,8 +8,8 @@ from pathlib import Path
 import onethrone.checker.reported_errors
 from onethrone.harness.cli.check import render
 from onethrone.harness.report import write_report
-from onethrone.harness.systems.base import Complaint, HostTime
-from onethrone.harness.systems.signatures import EACH_MAX, LENGTH_MAX, SIGNATURES_MAX
+from onethrone.harness.systems.base import HostTime, ReportedError
+from onethrone.harness.systems.error_signatures import LENGTH_MAX, PER_SIGNATURE_MAX, SIGNATURES_MAX
 from onethrone.harness.systems.zookeeper.error_lines import LINE_MAX, ErrorLines
 from tests.checker.story import good
 from tests.harness.systems.zookeeper.log_lines import PEER, Server, vote
@@ -25,11 +25,11 @@ def log(server: Server, *lines: tuple[str, str, str] | str) -> list[str]:
     before = len(server.statements)
     for line in lines:
         if isinstance(line, str):
-            server.read(line)
+            server.parse(line)
         else:
             level, source, message = line
-            server.read(server.line(source, message).replace(" - INFO ", f" - {level} ", 1))
-    return [s.signature for s in server.statements[before:] if isinstance(s, Complaint)]
+            server.parse(server.line(source, message).replace(" - INFO ", f" - {level} ", 1))
+    return [s.signature for s in server.statements[before:] if isinstance(s, ReportedError)]
 
 
 def test_an_exception_that_is_no_fault_of_the_network_is_a_complaint() -> None:
@@ -38,7 +38,7 @@ def test_an_exception_that_is_no_fault_of_the_network_is_a_complaint() -> None:
     of_java = "\tat java.base/java.util.Objects.requireNonNull(Objects.java:208)"
     assert log(server, following, NULL, of_java, PLACE, PLACE) == [SIGNATURE]
     (found,) = server.statements
-    assert isinstance(found, Complaint)
+    assert isinstance(found, ReportedError)
     assert found.line == NULL
     assert found.at is not None
     assert found.at.wall_ns is not None
@@ -78,10 +78,10 @@ def test_an_error_without_an_exception_and_a_warning_of_damaged_data_are_complai
         "write out of order",
         "digest mismatch",
     ], "the last line says again what the one before said, at most once a minute"
-    first = next(s for s in server.statements if isinstance(s, Complaint))
+    first = next(s for s in server.statements if isinstance(s, ReportedError))
     assert first.line.endswith(lines[0][2]), "it is the line that the server wrote, numbers and all"
     log(server, ("ERROR", "main:DataTree", "long " * 1000), ("INFO", PEER, "LOOKING"))
-    last = [s for s in server.statements if isinstance(s, Complaint)][-1]
+    last = [s for s in server.statements if isinstance(s, ReportedError)][-1]
     assert len(last.line) == LINE_MAX
 
 
@@ -97,12 +97,12 @@ def test_a_complaint_takes_nothing_from_what_the_line_says_of_leadership() -> No
 def test_complaints_are_bounded() -> None:
     at = HostTime(1)
 
-    def complain(*messages: str) -> list[Complaint]:
+    def complain(*messages: str) -> list[ReportedError]:
         found = [complaints.line(at, "ERROR", "X", message, message) for message in messages]
         return [one for one in found if one is not None]
 
     complaints = ErrorLines()
-    assert len(complain(*["the same"] * (EACH_MAX + 50))) == EACH_MAX
+    assert len(complain(*["the same"] * (PER_SIGNATURE_MAX + 50))) == PER_SIGNATURE_MAX
     others = complain(*("other " + chr(1000 + n) for n in range(SIGNATURES_MAX + 50)))
     assert len(others) == SIGNATURES_MAX - 1
     complaints = ErrorLines()

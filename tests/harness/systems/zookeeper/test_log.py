@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.systems.base import Complaint, ProcessStarted, Said, Unreadable
+from onethrone.harness.systems.base import ProcessStarted, ReportedError, StateReport, UnreadableLine
 from tests.harness.systems.zookeeper.log_lines import (
     LEADER,
     LEARNER,
@@ -56,38 +56,38 @@ def test_an_epoch_is_accepted_from_the_line_after_it_was_written() -> None:
     """LEADERINFO arrives up to 41 ms before the epoch is on disk; a kill between the two leaves the old one."""
     server = Server(1).logs(*elected(1, 3, 1, 3), (LEARNER, "i UNKNOWN17 500000000 null"))
     assert server.last.epoch == 5
-    assert server.last.more["accepted_epoch"] is None
+    assert server.last.extra["accepted_epoch"] is None
     server.logs(phase("following - synchronization"))
-    assert server.last.more["accepted_epoch"] == 5
-    assert server.last.more["current_epoch"] == 4
+    assert server.last.extra["accepted_epoch"] == 5
+    assert server.last.extra["current_epoch"] == 4
     server.logs((LEARNER, "i NEWLEADER 500000000 null"), phase("following - synchronization - diff"))
-    assert server.last.more["current_epoch"] == 5
+    assert server.last.extra["current_epoch"] == 5
 
 
 def test_epochs_are_unknown_after_a_reign_whose_epoch_was_not_logged() -> None:
     """Without TRACE a follower's epoch is nowhere, so what it had accepted before is out of date afterwards."""
     server = Server(1).logs(*elected(1, 1, 1, 3), phase("leading - synchronization"), supported("[1, 3]", 5))
-    assert server.last.more["accepted_epoch"] == 5
+    assert server.last.extra["accepted_epoch"] == 5
     server.logs(*elected(1, 3, 1, 3, epoch=5), phase("following - synchronization"), phase("following - broadcast"))
     assert (server.last.leader, server.last.epoch) == ("3", None)
     server.logs((PEER, "LOOKING"), vote(1, 1, epoch=6))
-    assert (server.last.more["current_epoch"], server.last.more["accepted_epoch"]) == (6, None)
+    assert (server.last.extra["current_epoch"], server.last.extra["accepted_epoch"]) == (6, None)
 
 
 def test_without_phases_newleader_shows_that_the_epoch_was_accepted() -> None:
     """Real 3.4.14 was accused of a current epoch above its accepted one, after it had led and then followed."""
     server = Server(1).logs(vote(1, 1), (PEER, "LEADING"), supported(" 1,3 ", 5), (PEER, "LOOKING"))
     server.logs(vote(1, 3), vote(3, 3), (PEER, "FOLLOWING"), (LEARNER, "i UNKNOWN17 600000000 null"))
-    assert server.last.more["accepted_epoch"] == 5
+    assert server.last.extra["accepted_epoch"] == 5
     server.logs((LEARNER, "i NEWLEADER 600000000 null"))
-    assert server.last.more["accepted_epoch"] == 6
+    assert server.last.extra["accepted_epoch"] == 6
 
 
 def test_the_accepted_epoch_is_unknown_after_leading_an_epoch_that_was_not_logged() -> None:
     server = Server(1).logs(*elected(1, 1, 1, 3), supported("[1, 3]", 5))
     server.logs(*elected(1, 1, 1, 3, epoch=5), phase("leading - synchronization"))
     server.logs((PEER, "LOOKING"), vote(1, 1, epoch=6))
-    assert (server.last.more["current_epoch"], server.last.more["accepted_epoch"]) == (6, None)
+    assert (server.last.extra["current_epoch"], server.last.extra["accepted_epoch"]) == (6, None)
 
 
 # ---- who acknowledged ------------------------------------------------------------------------------------------------
@@ -173,7 +173,7 @@ def test_a_message_cannot_forge_a_line() -> None:
     quoted = "path:/" + server.line(PEER, "Peer state changed: leading")
     server.logs(("ProcessThread(sid:1 cport:2181)::PrepRequestProcessor", quoted))
     assert len(server.states) == before
-    assert isinstance(server.statements[-1], Unreadable)
+    assert isinstance(server.statements[-1], UnreadableLine)
 
 
 @pytest.mark.parametrize("kept", [12, 30, 45, 60, 100, 110, 125])
@@ -183,16 +183,16 @@ def test_a_line_that_a_kill_cut_and_the_next_process_continued_is_unreadable(kep
     first = server.line(PEER, "Peer state changed: following - broadcast")
     server.lines += 1600
     second = server.line("main:QuorumPeerMain", "Starting quorum peer, myid=1")
-    (found,) = server.read(first[:kept] + second)
-    assert isinstance(found, Unreadable)
+    (found,) = server.parse(first[:kept] + second)
+    assert isinstance(found, UnreadableLine)
     assert found.line == first[:kept] + second
 
 
 def test_a_stack_trace_that_a_kill_cut_is_unreadable_and_a_whole_one_is_not_looked_at() -> None:
     server = Server(1)
-    assert server.read("\tat org.apache.zookeeper.server.quorum.Learner.syncWithLeader(Learner.java:700)") == []
-    (found,) = server.read("\tat org.apache.zoo" + server.line(PEER, "LOOKING"))
-    assert isinstance(found, Unreadable)
+    assert server.parse("\tat org.apache.zookeeper.server.quorum.Learner.syncWithLeader(Learner.java:700)") == []
+    (found,) = server.parse("\tat org.apache.zoo" + server.line(PEER, "LOOKING"))
+    assert isinstance(found, UnreadableLine)
 
 
 # ---- layouts ---------------------------------------------------------------------------------------------------------
@@ -268,7 +268,7 @@ def test_versions_without_phases_tell_roles_votes_and_the_epoch_of_a_leader(form
         return [(RECEIVER, form.format(sid=sid, leader=leader)) for sid in (1, 2)]
 
     server = Server(1).logs((PEER, "LOOKING"), *votes(1))
-    assert server.last.more["vote"] == {"leader": 1, "zxid": 0x400000009, "round": 3, "epoch": 4}
+    assert server.last.extra["vote"] == {"leader": 1, "zxid": 0x400000009, "round": 3, "epoch": 4}
     server.logs((PEER, "LEADING"), (LEADER, "LEADING - LEADER ELECTION TOOK - 253"), supported(acks, 5))
     assert (server.last.role, server.last.epoch, server.last.established, server.last.serving) == (
         "LEADING",
@@ -315,8 +315,8 @@ TOLD = [
 def test_every_derived_sample_tells_roles_leaders_and_the_epoch_of_a_leader(sample: Path) -> None:
     server = Server(2)
     for line in sample.read_text().splitlines():
-        server.read(line)
-    assert [type(s) for s in server.statements if not isinstance(s, Said)] == [ProcessStarted]
+        server.parse(line)
+    assert [type(s) for s in server.statements if not isinstance(s, StateReport)] == [ProcessStarted]
     told = [(said.role, said.leader, said.epoch, said.established) for said in server.states]
     assert [one for one, _ in groupby(told)] == TOLD
     serving = {said.role: said.serving for said in server.states}
@@ -328,11 +328,11 @@ def test_every_derived_sample_tells_roles_leaders_and_the_epoch_of_a_leader(samp
 def test_every_recording_tells_a_failover_with_its_reason_and_without_complaints(sample: Path) -> None:
     server = Server(1)
     for line in sample.read_text().splitlines():
-        server.read(line)
-    assert [type(s) for s in server.statements if not isinstance(s, Said)] == [ProcessStarted]
+        server.parse(line)
+    assert [type(s) for s in server.statements if not isinstance(s, StateReport)] == [ProcessStarted]
     told = [(said.role, said.leader, said.epoch, said.established) for said in server.states]
     assert [one for one, _ in groupby(told)] == [*TOLD[:3], ("LEADING", "1", None, False), ("LEADING", "1", 2, True)]
-    assert any("following the leader: java.io.EOFException" in said.more["reason"] for said in server.states)
+    assert any("following the leader: java.io.EOFException" in said.extra["reason"] for said in server.states)
 
 
 @pytest.mark.parametrize(
@@ -343,7 +343,7 @@ def test_every_recording_tells_a_failover_with_its_reason_and_without_complaints
 def test_the_layouts_of_hadoop_and_hbase_tell_the_same_as_kafkas(layout: str) -> None:
     server = Server(2)
     for line in (Path(__file__).parent / "logs/derived/kafka.log").read_text().splitlines():
-        server.read(re.sub(r"^\[(.*?)\] (\w+) (.*) \(([\w.]+\.)(\w+)\)$", layout, line))
+        server.parse(re.sub(r"^\[(.*?)\] (\w+) (.*) \(([\w.]+\.)(\w+)\)$", layout, line))
     told = [(said.role, said.leader, said.epoch, said.established) for said in server.states]
     assert [one for one, _ in groupby(told)] == TOLD
 
@@ -351,12 +351,12 @@ def test_the_layouts_of_hadoop_and_hbase_tell_the_same_as_kafkas(layout: str) ->
 def test_a_stack_trace_with_a_prefix_is_a_complaint_as_well() -> None:
     for prefix in ("zoo1_1  | ", "Dec  8 15:04:28 zoo2 zookeeper[871]: ", "2026-12-18T15:04:28.114184257Z "):
         server = Server(1)
-        server.read(prefix + server.line(LEARNER, "Exception when following the leader"))
-        server.read(prefix + 'java.lang.NullPointerException: Cannot read field "hdr" because "pif" is null')
-        (found,) = server.read(
+        server.parse(prefix + server.line(LEARNER, "Exception when following the leader"))
+        server.parse(prefix + 'java.lang.NullPointerException: Cannot read field "hdr" because "pif" is null')
+        (found,) = server.parse(
             prefix + "\tat org.apache.zookeeper.server.quorum.Learner.syncWithLeader(Learner.java:655)"
         )
-        assert isinstance(found, Complaint)
+        assert isinstance(found, ReportedError)
         assert found.signature == "NullPointerException in Learner.syncWithLeader"
 
 
@@ -372,4 +372,4 @@ def test_the_mode_of_a_synchronization_that_failed_is_not_a_phase(mode: str) -> 
         ("leading", "discovery"),
         ("leading - broadcast", "broadcast"),
     ):
-        assert server.logs((PEER, f"Peer state changed: {state} - {mode}")).last.more["phase"] == expected
+        assert server.logs((PEER, f"Peer state changed: {state} - {mode}")).last.extra["phase"] == expected

@@ -12,12 +12,12 @@ from onethrone.harness.cli import systems
 from onethrone.harness.cli.run import run
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan
-from onethrone.harness.systems.base import Ensemble, Place
+from onethrone.harness.systems.base import Ensemble, Node
 from onethrone.harness.systems.zookeeper.release import DEBIAN, ReleaseSettings
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 
-ENSEMBLE = Ensemble({"n1": Place("n1", 1, "10.0.0.1", "/run")})
+ENSEMBLE = Ensemble({"n1": Node("n1", 1, "10.0.0.1", "/run")})
 
 
 def jar(path: Path, *files: str, manifest: str = "") -> None:

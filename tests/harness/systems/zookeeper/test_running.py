@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.running import RunningServer
+from onethrone.harness.systems.attached import RunningServer
 from onethrone.harness.systems.unreadable_log import UnreadableLog
-from onethrone.harness.systems.zookeeper.running import configured
+from onethrone.harness.systems.zookeeper.attach import configured
 
 ZOO_CFG = """
 tickTime=2000
@@ -28,10 +28,10 @@ def server(host: str, sid: str, says: str = "", config: str = ZOO_CFG, **more: o
     given = {"argv": COMMAND, "listens": frozenset({3888, 2182}), "backlog": list, **more}
     return RunningServer(
         host=host,
-        what="zk.service",
+        label="zk.service",
         pid=38,
         read=lambda path: files[path].encode(),
-        ask=lambda port, text: says if (port, text) == (2182, "srvr") else "",
+        query=lambda port, text: says if (port, text) == (2182, "srvr") else "",
         log=["true"],
         attach={},
         **given,  # type: ignore[arg-type]
@@ -57,7 +57,7 @@ def test_everything_comes_from_the_servers_own_configuration() -> None:
 
 
 def test_a_leader_says_its_epoch_and_who_does_not_answer_says_nothing() -> None:
-    said = configured(ensemble()).said
+    said = configured(ensemble()).states
     assert {host: (one.role, one.epoch) for host, one in said.items()} == {
         "a": ("OBSERVING", None),
         "b": ("LEADING", 5),
@@ -81,7 +81,7 @@ def test_a_log_in_an_unknown_layout_is_refused_although_the_server_answers(log: 
     leader = server("b", "1", SAYS.format(zxid="500000000", mode="leader"), backlog=lambda: log)
     with pytest.raises(UnreadableLog, match="default layout") as refused:
         configured(ensemble(b=leader))
-    assert refused.value.what == f"b: what its server reports is not understood, for example: {sample}"
+    assert refused.value.message == f"b: what its server reports is not understood, for example: {sample}"
 
 
 @pytest.mark.parametrize(
@@ -132,4 +132,4 @@ def test_members_may_stand_in_the_dynamic_file() -> None:
 def test_servers_that_are_no_whole_ensemble_are_refused(changed: dict[str, RunningServer], said: str) -> None:
     with pytest.raises(UsageError) as refused:
         configured(ensemble(**changed))
-    assert said in refused.value.what
+    assert said in refused.value.message

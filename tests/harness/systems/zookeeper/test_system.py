@@ -7,13 +7,13 @@ import time
 from contextlib import closing
 from typing import Any
 
-from onethrone.harness.systems.base import Ensemble, Place, Said, status_of
+from onethrone.harness.systems.base import Ensemble, Node, StateReport, status_of
 from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.systems.zookeeper.system import ZooKeeper
 from tests.support.ensembles import Servers
 
-PLACES = {f"n{sid}": Place(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in range(1, 6)}
+PLACES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in range(1, 6)}
 
 
 def test_a_lost_quorum_and_the_next_epoch_are_in_the_log_with_their_evidence(zookeeper: Servers) -> None:
@@ -31,7 +31,7 @@ def test_a_lost_quorum_and_the_next_epoch_are_in_the_log_with_their_evidence(zoo
     assert epochs == sorted(set(epochs)), "one leader per epoch, in order"
     wall_ns, _, value = terms[-1]
     assert before - 1_000_000 <= wall_ns <= after + 1_000_000
-    survivors = {zookeeper.places[host].sid for host in zookeeper.hosts if host != first}
+    survivors = {zookeeper.nodes[host].sid for host in zookeeper.hosts if host != first}
     assert set(value["evidence"]["votes"]) == survivors
     assert set(value["evidence"]["acked_zxids"]) | set(value["evidence"]["epoch_acks"]) == {str(s) for s in survivors}
     assert value["current_epoch"] == value["accepted_epoch"] == value["epoch"]
@@ -47,7 +47,7 @@ def test_a_lost_quorum_and_the_next_epoch_are_in_the_log_with_their_evidence(zoo
     assert back[begin]["value"]["reason"] == "the server started"
     assert (back[begin]["value"]["role"], back[begin]["value"]["accepted_epoch"]) == ("LOOKING", None)
     last = back[-1]["value"]
-    assert (last["role"], last["phase"], last["leader"]) == ("FOLLOWING", "broadcast", zookeeper.places[second].sid)
+    assert (last["role"], last["phase"], last["leader"]) == ("FOLLOWING", "broadcast", zookeeper.nodes[second].sid)
     assert (last["epoch"], last["accepted_epoch"], last["current_epoch"]) == (value["epoch"],) * 3
 
     others = [host for host in zookeeper.hosts if host != second]
@@ -65,7 +65,7 @@ def test_a_lost_quorum_and_the_next_epoch_are_in_the_log_with_their_evidence(zoo
     # It steps down before its log says so.
     down = zookeeper.wait_for("the log of it", steps_down)[-1]
     assert (down["role"], down["established"], down["epoch"]) == ("LOOKING", False, None)
-    assert down["reason"].endswith(f"only synced with sids: [ [{zookeeper.places[second].sid}] ]")
+    assert down["reason"].endswith(f"only synced with sids: [ [{zookeeper.nodes[second].sid}] ]")
     zookeeper.wait_until_all_serve()
 
 
@@ -112,12 +112,12 @@ def test_a_line_carries_its_time_to_the_millisecond_and_others_give_nothing() ->
         "my state:LOOKING; n.sid:1, n.state:LOOKING, n.leader:1, n.round:0x1, n.peerEpoch:0xa, n.zxid:0xa0000000f, "
         "message format version:0x2, n.config version:0x0"
     )
-    (said,) = log.read(note)
-    assert isinstance(said, Said)
+    (said,) = log.parse(note)
+    assert isinstance(said, StateReport)
     assert (said.at.wall_ns, said.at.error_ns) == (1795475177_049_500_000, 500_000)
-    assert said.more["vote"] == {"leader": 1, "zxid": 0xA0000000F, "round": 1, "epoch": 10}
-    assert (said.more["current_epoch"], said.more["last_zxid"]) == (10, 0xA0000000F)
-    assert list(log.read(note)) == [], "nothing changed"
+    assert said.extra["vote"] == {"leader": 1, "zxid": 0xA0000000F, "round": 1, "epoch": 10}
+    assert (said.extra["current_epoch"], said.extra["last_zxid"]) == (10, 0xA0000000F)
+    assert list(log.parse(note)) == [], "nothing changed"
     for line in (
         "",
         "java.io.EOFException",
@@ -126,4 +126,4 @@ def test_a_line_carries_its_time_to_the_millisecond_and_others_give_nothing() ->
         note[:80],
         "2026-99-99 " + note[11:],
     ):
-        assert list(log.read(line)) == []
+        assert list(log.parse(line)) == []

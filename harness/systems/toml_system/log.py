@@ -22,17 +22,17 @@ import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.systems.base import (
-    Complaint,
     GrantedEpoch,
     HostTime,
     ProcessStarted,
-    Said,
-    Statement,
-    Unreadable,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    UnreadableLine,
 )
-from onethrone.harness.systems.described.commands_on_host import MARK
-from onethrone.harness.systems.described.patterns import Found, Pattern
-from onethrone.harness.systems.signatures import LENGTH_MAX, Signatures, without_numbers
+from onethrone.harness.systems.error_signatures import LENGTH_MAX, SignatureLimiter, without_numbers
+from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
+from onethrone.harness.systems.toml_system.patterns import Found, Pattern
 
 LOG = "server.log"
 SILENT_S = 10.0
@@ -59,7 +59,7 @@ class _OwnLine(TypedDict, total=False):
     took_s: Annotated[float, msgspec.Meta(ge=0, le=1e9)]
 
 
-class DescribedLog:
+class PatternLogParser:
     """Reads one server's log, line by line, through its restarts."""
 
     path = LOG
@@ -72,24 +72,24 @@ class DescribedLog:
         self.patterns = patterns
         self._asks = asks
         self._has_ready = has_ready
-        self._signatures = Signatures()
+        self._signatures = SignatureLimiter()
         self._begin()
         self._started = started
 
     def _begin(self) -> None:
         """What comes next is of another process."""
         self._started = False
-        self._held: list[Statement] = []
-        self._last: Said | None = None
+        self._held: list[ServerReport] = []
+        self._last: StateReport | None = None
         """What the server said last, without its time."""
         self._silent_since_s: float | None = None
         """By the host's clock; None: the last answer said something."""
         for pattern in (pattern for of_key in self.patterns.values() for pattern in of_key):
             pattern.forget()
 
-    def read(self, line: str) -> Iterator[Statement]:
-        """See `harness.systems.base.Follow`."""
-        printed, mark, ours = line.partition(MARK)
+    def parse(self, line: str) -> Iterator[ServerReport]:
+        """See `harness.systems.base.LogParser`."""
+        printed, mark, ours = line.partition(PREFIX)
         if printed:
             yield from self._complaints(printed)
             if not self._asks and (said := self.understand(printed)) is not None:
@@ -98,11 +98,11 @@ class DescribedLog:
             try:
                 yield from self._event(msgspec.json.decode(ours, type=_OwnLine))
             except (*JSON_ERRORS, KeyError):
-                yield Unreadable(line[:LINE_MAX], "it was damaged by what the server printed into it")
+                yield UnreadableLine(line[:LINE_MAX], "it was damaged by what the server printed into it")
 
     def unwrap(self, line: str) -> str:
-        """See `harness.systems.base.Wrapped`."""
-        printed, _, ours = line.partition(MARK)
+        """See `harness.systems.base.SupportsUnwrap`."""
+        printed, _, ours = line.partition(PREFIX)
         if not self._asks:
             return printed
         try:
@@ -110,7 +110,7 @@ class DescribedLog:
         except JSON_ERRORS:
             return ""
 
-    def _event(self, event: _OwnLine) -> Iterator[Statement]:
+    def _event(self, event: _OwnLine) -> Iterator[ServerReport]:
         """What `commands_on_host` has to say."""
         if "started" in event or "gone" in event:
             self._begin()
@@ -120,7 +120,7 @@ class DescribedLog:
                 yield ProcessStarted(WHEN_READ)
                 yield from self._held
         elif "ended" in event:
-            yield Complaint(WHEN_READ, event["ended"], event["ended"])
+            yield ReportedError(WHEN_READ, event["ended"], event["ended"])
         else:
             text, took = event["answer"], HostTime(error_ns=round(event["took_s"] * 1e9))
             said = None if text is None else self.understand(text, in_answer=True)
@@ -130,7 +130,7 @@ class DescribedLog:
                 self._silent_since_s = None
                 yield from self._say(said, took)
 
-    def understand(self, text: str, *, in_answer: bool = False) -> Said | Unreadable | None:
+    def understand(self, text: str, *, in_answer: bool = False) -> StateReport | UnreadableLine | None:
         """What a line or an answer says of its server; None: nothing."""
 
         def first(key: str) -> Found | None:
@@ -142,18 +142,18 @@ class DescribedLog:
             granted = None if votes is None else GrantedEpoch(_whole(votes["epoch"]), votes["leader"])
             if leads is not None or (follows is not None and follows.get("leader") == self._identity):
                 epoch = _epoch(leads if leads is not None else follows)
-                return Said(WHEN_READ, "LEADING", self._identity, epoch, established=True, granted=granted)
+                return StateReport(WHEN_READ, "LEADING", self._identity, epoch, established=True, granted=granted)
             if follows is not None:
-                return Said(WHEN_READ, "FOLLOWING", follows.get("leader"), _epoch(follows), granted=granted)
+                return StateReport(WHEN_READ, "FOLLOWING", follows.get("leader"), _epoch(follows), granted=granted)
         except (ValueError, KeyError):
-            return Unreadable(text[:LINE_MAX], "its epoch is not a whole number")
-        return None if looks is None and granted is None else Said(WHEN_READ, "LOOKING", granted=granted)
+            return UnreadableLine(text[:LINE_MAX], "its epoch is not a whole number")
+        return None if looks is None and granted is None else StateReport(WHEN_READ, "LOOKING", granted=granted)
 
-    def _say(self, said: Said | Unreadable, at: HostTime) -> Iterator[Statement]:
+    def _say(self, said: StateReport | UnreadableLine, at: HostTime) -> Iterator[ServerReport]:
         """The statement, unless it repeats the last one."""
         if said == self._last:
             return
-        if isinstance(said, Unreadable):
+        if isinstance(said, UnreadableLine):
             yield said
             return
         self._last = said
@@ -167,30 +167,32 @@ class DescribedLog:
             yield ProcessStarted(at)
             yield dated
 
-    def _silence(self, text: str | None, at_s: float) -> Iterator[Statement]:
+    def _silence(self, text: str | None, at_s: float) -> Iterator[ServerReport]:
         if self._last is None:
             return  # it has not begun to take part
         if self._silent_since_s is None:
             self._silent_since_s = at_s
             # A leader that does not say whether it is established goes on as it was.
             leads = self._last.role == "LEADING"
-            unknown = Said(WHEN_READ, "FOLLOWING")
+            unknown = StateReport(WHEN_READ, "FOLLOWING")
             if leads:
-                unknown = Said(WHEN_READ, "LEADING", self._identity, self._last.epoch, established=None)
+                unknown = StateReport(WHEN_READ, "LEADING", self._identity, self._last.epoch, established=None)
             yield from self._say(unknown, WHEN_READ)
         elif at_s - self._silent_since_s > SILENT_S:
             self._silent_since_s = at_s
             why = "no pattern matches"
             if text is None:
                 why = "the command did not end in time, or printed too much, or could not start"
-            yield Unreadable((text or "")[:LINE_MAX], f"for {SILENT_S:g} s no answer said what the server is: {why}")
+            yield UnreadableLine(
+                (text or "")[:LINE_MAX], f"for {SILENT_S:g} s no answer said what the server is: {why}"
+            )
 
-    def _complaints(self, line: str) -> Iterator[Complaint]:
+    def _complaints(self, line: str) -> Iterator[ReportedError]:
         for pattern in self.patterns["complains"]:
             if pattern.line(line) is not None:
                 signature = without_numbers(pattern.matched_on(line)).strip()[:LENGTH_MAX]
                 if self._signatures.admit(signature):
-                    yield Complaint(WHEN_READ, signature, line[:LINE_MAX])
+                    yield ReportedError(WHEN_READ, signature, line[:LINE_MAX])
                 return
 
 
@@ -206,5 +208,5 @@ def _whole(text: str) -> int:
     return int(text, 16 if text[:2] in ("0x", "0X") else 10)
 
 
-def _dated(said: Said, at: HostTime) -> Said:
-    return Said(at, said.role, said.leader, said.epoch, said.established, granted=said.granted)
+def _dated(said: StateReport, at: HostTime) -> StateReport:
+    return StateReport(at, said.role, said.leader, said.epoch, said.established, granted=said.granted)

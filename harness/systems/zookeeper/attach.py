@@ -10,8 +10,8 @@ import re
 from collections.abc import Mapping
 
 from onethrone.harness import UsageError
-from onethrone.harness.systems.base import Said
-from onethrone.harness.systems.running import ConfiguredServers, RunningServer
+from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
+from onethrone.harness.systems.base import StateReport
 from onethrone.harness.systems.unreadable_log import UnreadableLog
 from onethrone.harness.systems.zookeeper import srvr
 from onethrone.harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
@@ -31,7 +31,7 @@ Config = dict[str, str]
 
 
 def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-    """See `harness.systems.running.Attachable`."""
+    """See `harness.systems.attached.SupportsAttach`."""
     configs = {host: _config(server) for host, server in servers.items()}
     sids = {host: _sid(servers[host], config) for host, config in configs.items()}
     first, config = next(iter(configs.items()))
@@ -62,7 +62,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         port = int(members[sids[host]]["election"])
         if port not in server.listens:
             raise UsageError(
-                f"{host}: {server.what} is process {server.pid} ({server.argv[0]}), which does not listen on the "
+                f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on the "
                 f"election port {port}",
                 where=HERE,
                 remedy="Name what runs the ZooKeeper server.",
@@ -87,7 +87,7 @@ def _config(server: RunningServer) -> Config:
     if not any(word.endswith(MAIN) for word in server.argv):
         program = server.argv[0][:60]
         raise UsageError(
-            f"{server.host}: {server.what} is process {server.pid} ({program}), which is not a ZooKeeper server",
+            f"{server.host}: {server.label} is process {server.pid} ({program}), which is not a ZooKeeper server",
             where=HERE,
             remedy="Name what runs the server itself.",
         )
@@ -96,7 +96,7 @@ def _config(server: RunningServer) -> Config:
     if dynamic := found.get("dynamicConfigFile"):
         found |= _read(server, dynamic)
     if not any(key.startswith("server.") for key in found):
-        raise UsageError(f"{server.host}: {path} names no servers, so {server.what} is in no ensemble", where=HERE)
+        raise UsageError(f"{server.host}: {path} names no servers, so {server.label} is in no ensemble", where=HERE)
     return found
 
 
@@ -144,8 +144,8 @@ def _number(host: str, config: Config, key: str, default: int) -> int:
     return number
 
 
-def _said(server: RunningServer, sid: int, port: int) -> Said | None:
-    return srvr.parse(server.ask(port, srvr.WORD), str(sid))
+def _said(server: RunningServer, sid: int, port: int) -> StateReport | None:
+    return srvr.parse(server.query(port, srvr.WORD), str(sid))
 
 
 def _check_logs(servers: Mapping[str, RunningServer]) -> None:

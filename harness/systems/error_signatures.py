@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 
-EACH_MAX = 1000
+PER_SIGNATURE_MAX = 1000
 """Maximum number of complaints with one signature that are reported of a server."""
 SIGNATURES_MAX = 100
 """Maximum number of signatures of a server."""
@@ -24,7 +24,7 @@ def without_numbers(said: str) -> str:
     return _NUMBER.sub("N", said)
 
 
-class Signatures:
+class SignatureLimiter:
     """Those of one server's complaints."""
 
     def __init__(self) -> None:
@@ -35,4 +35,4 @@ class Signatures:
         if signature not in self._counts and len(self._counts) >= SIGNATURES_MAX:
             return False
         self._counts[signature] += 1
-        return self._counts[signature] <= EACH_MAX
+        return self._counts[signature] <= PER_SIGNATURE_MAX

@@ -40,7 +40,7 @@ from onethrone.harness.common.problems import Problem
 from onethrone.harness.plan import toml
 from onethrone.harness.plan.checks import wrong_numbers
 from onethrone.harness.systems.base import BOOT_BOUND_S
-from onethrone.harness.systems.described import patterns
+from onethrone.harness.systems.toml_system import patterns
 
 Port = Annotated[int, Meta(gt=0, le=65_535)]
 Texts = tuple[str, ...]
@@ -89,7 +89,7 @@ class ClientsTable(msgspec.Struct, frozen=True):
     """A free port, on 127.0.0.1 of each host, at which the commands are asked for."""
 
 
-class Description(msgspec.Struct, frozen=True):
+class SystemFile(msgspec.Struct, frozen=True):
     """The whole file."""
 
     start: str = ""
@@ -120,7 +120,7 @@ class Description(msgspec.Struct, frozen=True):
         return _bound_s(self.claims[promise]) if promise in self.claims else None
 
 
-def read(path: Path) -> Description:
+def read(path: Path) -> SystemFile:
     """Raises UsageError, with everything that is wrong."""
     document = toml.read(path, what="system")
     says = document.get("says")
@@ -128,7 +128,7 @@ def read(path: Path) -> Description:
         document["says"] = {key: [value] if isinstance(value, str) else value for key, value in says.items()}
     problems: list[Problem] = []
     clients = document.pop("clients", None)
-    found = toml.decode(document, Description, problems)
+    found = toml.decode(document, SystemFile, problems)
     if isinstance(clients, dict):
         found = msgspec.structs.replace(found, clients=toml.decode(clients, ClientsTable, problems, "clients"))
     elif clients is not None:
@@ -138,7 +138,7 @@ def read(path: Path) -> Description:
     return found
 
 
-def _wrong(found: Description, document: dict[str, Any]) -> Iterator[Problem]:
+def _wrong(found: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
     yield from wrong_numbers(found)
     if found.clients is not None:
         yield from wrong_numbers(found.clients, "clients")
@@ -164,7 +164,7 @@ def _wrong(found: Description, document: dict[str, Any]) -> Iterator[Problem]:
     yield from _wrong_claims(found)
 
 
-def _wrong_claims(found: Description) -> Iterator[Problem]:
+def _wrong_claims(found: SystemFile) -> Iterator[Problem]:
     for promise, claim in found.claims.items():
         if promise in PROMISE_NAMES and promise not in CLAIMABLE:
             why = (

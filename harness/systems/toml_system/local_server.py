@@ -17,10 +17,10 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from onethrone.harness.systems.base import Ensemble, Place
-from onethrone.harness.systems.described.description import Description
-from onethrone.harness.systems.described.reader import LOG
-from onethrone.harness.systems.described.system import COMMANDS, Described
+from onethrone.harness.systems.base import Ensemble, Node
+from onethrone.harness.systems.toml_system.log import LOG
+from onethrone.harness.systems.toml_system.schema import SystemFile
+from onethrone.harness.systems.toml_system.system import COMMANDS, TomlSystem
 from onethrone.harness.workloads.base import ClientError
 
 HOST = "n1"
@@ -30,12 +30,14 @@ LEFT_S = 60.0
 """Seconds after which the server ends by itself, if nobody is left to end it."""
 
 
-def started(description: Description, for_s: float, address: str = "127.0.0.1") -> tuple[Described, str, list[str]]:
+def run_local_server(
+    description: SystemFile, for_s: float, address: str = "127.0.0.1"
+) -> tuple[TomlSystem, str, list[str]]:
     """The system, the server's log, and what else is to be said, in sentences."""
     folder = Path(tempfile.mkdtemp(prefix="onethrone-"))
     folder.chmod(0o755)  # commands run as another user
     try:
-        described = Described(description, Ensemble({HOST: Place(HOST, 1, address, str(folder))}))
+        described = TomlSystem(description, Ensemble({HOST: Node(HOST, 1, address, str(folder))}))
         for name, content in described.files(HOST).items():
             (folder / name).write_bytes(content)
         began = time.monotonic()
@@ -64,7 +66,7 @@ def started(description: Description, for_s: float, address: str = "127.0.0.1") 
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _clients(described: Described, address: str) -> Iterator[str]:
+def _clients(described: TomlSystem, address: str) -> Iterator[str]:
     """Each command of the clients, once."""
     clients = described.clients()
     if clients is None:

@@ -11,13 +11,13 @@ import msgspec
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
 from onethrone.harness import UsageError
-from onethrone.harness.systems.base import Claim, Command, Ensemble, Profile, ServerPort, System
-from onethrone.harness.systems.described import commands_on_host
-from onethrone.harness.systems.described.clients import CommandClients
-from onethrone.harness.systems.described.description import WITHIN, Description, read
-from onethrone.harness.systems.described.patterns import Pattern, quoted, wrong
-from onethrone.harness.systems.described.reader import LOG, DescribedLog
-from onethrone.harness.systems.running import ConfiguredServers, RunningServer
+from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
+from onethrone.harness.systems.base import Command, Ensemble, Profile, PromiseClaim, ServerPort, System
+from onethrone.harness.systems.toml_system import commands_on_host
+from onethrone.harness.systems.toml_system.clients import CommandClients
+from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
+from onethrone.harness.systems.toml_system.patterns import Pattern, quoted, wrong
+from onethrone.harness.systems.toml_system.schema import WITHIN, SystemFile, read
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 UNCLAIMED_ROUNDS = 3
@@ -35,21 +35,21 @@ class AlreadyRunning(NoSettings, frozen=True):
     """The settings of servers that a run attaches to.  They take part from the beginning, and outlive our program."""
 
 
-def described(path: Path) -> type[System]:
+def load_class(path: Path) -> type[System]:
     """The plug-in that a file describes.  Raises UsageError."""
     description = read(path)
 
-    class FromFile(Described):
+    class FromFile(TomlSystem):
         def __init__(self, settings: NoSettings, ensemble: Ensemble) -> None:
             super().__init__(description, ensemble, attached=isinstance(settings, AlreadyRunning))
 
         @classmethod
-        def configured(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-            """See `harness.systems.running.Attachable`: the file says it all, and each host is as it is."""
+        def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+            """See `harness.systems.attached.SupportsAttach`: the file says it all, and each host is as it is."""
             for host, server in servers.items():
                 if missing := sorted({*description.ports} - server.listens):
                     raise UsageError(
-                        f"{host}: {server.what} is process {server.pid} ({server.argv[0]}), which does not listen on "
+                        f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
                         f"port {missing[0]}",
                         where="[attach]",
                         remedy=f"Name what runs the server, or correct `ports` in {path}.",
@@ -59,15 +59,15 @@ def described(path: Path) -> type[System]:
     return FromFile
 
 
-class Described:
+class TomlSystem:
     """See `harness.systems.base.System`, and `Life` there."""
 
     Settings = NoSettings
 
-    def __init__(self, description: Description, ensemble: Ensemble, *, attached: bool = False) -> None:
+    def __init__(self, description: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
         self._attached = attached
         self._said = description
-        self._places = ensemble.places
+        self._nodes = ensemble.nodes
 
     @property
     def asks(self) -> bool:
@@ -89,28 +89,28 @@ class Described:
             reports_from=f"{'the command under [ask] and ' if self.asks else ''}the patterns under [says]",
         )
 
-    def _claim(self, promise: str) -> Claim:
+    def _claim(self, promise: str) -> PromiseClaim:
         said, bound_s = self._said, UNCLAIMED_ROUNDS * self._said.detect_s
         if promise not in said.claims:
-            return Claim(promise, "reported", bound_s, why=f"{said.name} does not claim it")
+            return PromiseClaim(promise, "reported", bound_s, why=f"{said.name} does not claim it")
         if promise not in WITHIN:
-            return Claim(promise)
+            return PromiseClaim(promise)
         bound_s, formula = said.bound_s(promise) or bound_s, "as its file claims"
         if self.asks:
             bound_s, formula = bound_s + said.ask.every_s, f"{formula}, and the time between two questions"
-        return Claim(promise, "within", bound_s, formula)
+        return PromiseClaim(promise, "within", bound_s, formula)
 
     def identity(self, host: str) -> str:
-        place = self._places[host]
+        place = self._nodes[host]
         return _fill(self._said.id, {"host": host, "sid": str(place.sid), "address": place.address})
 
-    def follow(self, host: str) -> DescribedLog:
+    def log_parser(self, host: str) -> PatternLogParser:
         says, values = self._said.says, self._values(host)
         patterns = {
             key: [_pattern(key, _fill(text, values, quoted)) for text in getattr(says, key)]
             for key in says.__struct_fields__
         }
-        return DescribedLog(
+        return PatternLogParser(
             self.identity(host), patterns, asks=self.asks, has_ready=bool(self._said.ready), started=self._attached
         )
 
@@ -118,17 +118,17 @@ class Described:
         clients = self._said.clients
         return None if clients is None else CommandClients(clients.port, clients.not_written)
 
-    def beside(self) -> Described | None:
-        """See `harness.systems.running.Questioned`."""
+    def poller(self) -> TomlSystem | None:
+        """See `harness.systems.attached.SupportsPolling`."""
         if not (self.asks or self._said.ready):
             return None
         only_asks = msgspec.structs.replace(self._said, start="exec sleep infinity", files={}, clients=None)
-        return Described(only_asks, Ensemble(self._places), attached=True)
+        return TomlSystem(only_asks, Ensemble(self._nodes), attached=True)
 
-    def cannot(self, host: str) -> Mapping[str, str]:
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
         return {"clock": "the clock of commands cannot be bent, since they may run as any user"}
 
-    def life(self) -> Described:
+    def lifecycle(self) -> TomlSystem:
         return self
 
     def logs(self, host: str) -> tuple[str, ...]:
@@ -155,7 +155,7 @@ class Described:
         return {PROGRAM: Path(commands_on_host.__file__).read_bytes(), COMMANDS: json.dumps(commands).encode()}
 
     def command(self, host: str) -> Command:
-        directory = self._places[host].directory
+        directory = self._nodes[host].directory
         return Command(
             ("python3", f"{directory}/{PROGRAM}", f"{directory}/{COMMANDS}"), directory, f"{directory}/{LOG}"
         )
@@ -167,15 +167,15 @@ class Described:
                 self._said.peers.each,
                 {"host": name, "sid": str(place.sid), "address": place.address, "id": self.identity(name)},
             )
-            for name, place in self._places.items()
+            for name, place in self._nodes.items()
         }
         between = self._said.peers.between
         return {
             "host": host,
-            "sid": str(self._places[host].sid),
-            "address": self._places[host].address,
+            "sid": str(self._nodes[host].sid),
+            "address": self._nodes[host].address,
             "id": self.identity(host),
-            "first": next(iter(self._places.values())).address,
+            "first": next(iter(self._nodes.values())).address,
             "peers": between.join(listed.values()),
             "others": between.join(peer for name, peer in listed.items() if name != host),
         }

@@ -8,9 +8,9 @@ import time
 from collections.abc import Collection
 from typing import Any
 
-from onethrone.harness.systems.described.commands_on_host import READ_ALL_MAX
-from onethrone.harness.workloads.base import Connect, Failed, SocketLike
-from onethrone.harness.workloads.connections import ClientSession, in_words
+from onethrone.harness.systems.toml_system.commands_on_host import READ_ALL_MAX
+from onethrone.harness.workloads.base import Connect, OperationFailed, SocketLike
+from onethrone.harness.workloads.connections import ClientSession, describe_error
 
 _NUMBERS = re.compile(r"\d{1,18}")
 _ANSWER_MAX = 6 * READ_ALL_MAX
@@ -46,19 +46,19 @@ class CommandRegisters(ClientSession):
         return [int(number) for number in _NUMBERS.findall(self._call("read_all", deadline_s))]
 
     def _call(self, what: str, deadline_s: float, value: int = 0) -> str:
-        """What the command printed.  Raises `Failed` or `Unknown`."""
+        """What the command printed.  Raises `OperationFailed` or `Unknown`."""
         self._check_usable()
         request = {"do": what, "value": value, "within_s": deadline_s}
         try:
             answer = self._answer(json.dumps(request).encode() + b"\n", time.monotonic() + deadline_s)
             code, printed = int(answer["code"]), answer["printed"]
         except (OSError, EOFError, ValueError, KeyError, TypeError) as error:
-            raise self._break(in_words(error)) from None
+            raise self._break(describe_error(error)) from None
         if code == 0 and isinstance(printed, str):
             return printed
         why = "it took too long, or printed too much" if printed is None else str(printed).strip()[:200]
         if what == "write" and code in self._not_written:
-            raise Failed(why or f"exit code {code}", code)
+            raise OperationFailed(why or f"exit code {code}", code)
         raise self._break(why or f"exit code {code}", code)
 
     def _answer(self, request: bytes, until: float) -> dict[str, Any]:

@@ -38,7 +38,7 @@ import threading
 import time
 from typing import Any
 
-MARK = "onethrone> "
+PREFIX = "onethrone> "
 OUTPUT_MAX = 64 << 10
 """Maximum number of bytes that a short command may print."""
 READ_ALL_MAX = 16 << 20
@@ -201,7 +201,7 @@ def peer_uid(connection: socket.socket) -> int | None:
 
 def say(**what: Any) -> None:
     """A line of our own among those of the server: one write, so that no other line gets into it."""
-    os.write(1, f"{MARK}{json.dumps(what)}\n".encode())
+    os.write(1, f"{PREFIX}{json.dumps(what)}\n".encode())
 
 
 def adopt() -> None:
