@@ -30,13 +30,13 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import durations
-from onethrone.harness.common.problems import KeyPath, Problem
+from onethrone.harness.common import durations, toml
+from onethrone.harness.common.toml import KeyPath, Problem, did_you_mean
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.root import STATE_DIRECTORY
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, toml, trust
+from onethrone.harness.plan import checks, document, trust
 from onethrone.harness.plan.file import independent
 from onethrone.harness.plan.hosts import on_hosts, wrong_addresses
 from onethrone.harness.plan.schema import (
@@ -52,7 +52,6 @@ from onethrone.harness.plan.schema import (
     system_of,
     time_limit_s,
 )
-from onethrone.harness.plan.toml import did_you_mean
 from onethrone.harness.runs import scheduling
 from onethrone.harness.simulator import ensembles
 from onethrone.harness.simulator.knobs import Knobs
@@ -236,7 +235,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
         return seconds_of(self.length, "length")
 
     def to_toml(self) -> str:
-        return toml.to_toml(self)
+        return document.dumps(self)
 
     def setting(self, name: str) -> Setting:
         return next(setting for setting in self.settings if setting.name == name)
@@ -264,7 +263,7 @@ def read(path: Path) -> CampaignPlan:
     Its systems are not checked.  A plan that is to be carried out comes from `load`.
     """
     unreadable: list[Problem] = []
-    plan = toml.decode(toml.read(path), CampaignPlan, unreadable, as_data=True)
+    plan = document.decode(document.read(path, CampaignPlan, saved=True), CampaignPlan, unreadable, as_data=True)
     toml.refuse(path, [*unreadable, *independent(unreadable, _problems(plan, of_runs=False))])
     return plan
 
@@ -274,10 +273,11 @@ def load(path: Path, trusted: trust.Trust = trust.NO_TRUST, *, resumed: Path | N
 
     Raises UsageError with everything that is wrong, one problem a line.
     """
-    document = toml.read(path, f"`onethrone campaign --init {path}` writes one.")
-    document = trust.admit(path, document, trusted, resumed=resumed)
+    remedy = f"`onethrone campaign --init {path}` writes one."
+    parsed = document.read(path, CampaignPlan, remedy, saved=resumed is not None)
+    admitted = trust.admit(path, parsed, trusted, resumed=resumed)
     unreadable: list[Problem] = []
-    plan = toml.decode(document, CampaignPlan, unreadable)
+    plan = document.decode(admitted, CampaignPlan, unreadable)
     if plan.hosts.ssh_config:
         beside = str(path.resolve().parent / plan.hosts.ssh_config)
         plan = msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, ssh_config=beside))
@@ -369,7 +369,7 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, s
 
 def simulated(plan: CampaignPlan, setting: Setting, servers: int) -> SimulatorSettings:
     """The settings of a simulated run."""
-    run = run_plan(plan, HostsPlan(lab=servers), setting, mixes_of(plan, setting)[0], 0, plan.name)
+    run = run_plan(plan, HostsPlan(simulated=servers), setting, mixes_of(plan, setting)[0], 0, plan.name)
     return msgspec.structs.replace(ensembles.of_plan(run), duration_s=plan.simulator.limit_s)
 
 
@@ -391,15 +391,15 @@ def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
                 f"[[settings]] {combinations} combinations of size, mix and ensemble; {COMBINATIONS_MAX} at most",
             )
         ]
-    problems = [*_wrong_words(plan), *checks.wrong_numbers(plan)]
+    problems = [*_wrong_words(plan), *toml.out_of_range(plan)]
     for number, setting in enumerate(plan.settings, 1):
         problems += _wrong_setting(plan, setting, number)
     problems += _wrong_places(plan)
     if not of_runs:
         return problems
     for number, setting in enumerate(plan.settings, 1):
-        named = {problem.place for problem in problems}
-        problems += [what for what in _wrong_runs(plan, setting, number) if not _is_named(what.place, named)]
+        named = {problem.key_path for problem in problems}
+        problems += [what for what in _wrong_runs(plan, setting, number) if not _is_named(what.key_path, named)]
     return problems or [problem for setting in plan.settings for problem in _too_short(plan, setting)]
 
 
@@ -439,7 +439,7 @@ def _wrong_words(plan: CampaignPlan) -> list[Problem]:
 
 def _wrong_setting(plan: CampaignPlan, setting: Setting, number: int) -> list[Problem]:
     here = f"settings {number}"
-    problems = checks.wrong_numbers(setting, here)
+    problems = toml.out_of_range(setting, here)
     if not _NAME.fullmatch(setting.name):
         problems.append(Problem(here, "name", f"{setting.name!r} is not {_A_NAME}"))
     if not setting.on or not setting.servers:
@@ -499,7 +499,7 @@ def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[Probl
             largest = capacity(plan, ensemble)
             places += [hosts_of(plan, ensemble, servers) for servers in setting.servers if servers <= largest]
     if SIMULATOR in setting.on and plan.simulator.processes:
-        places += [HostsPlan(lab=servers) for servers in setting.servers]
+        places += [HostsPlan(simulated=servers) for servers in setting.servers]
         if not registry.is_simulated(setting.system_name):
             problems.append(
                 Problem(f"settings {number}", "on", f"{setting.system_name} is not simulated; give on = ['hosts']")
@@ -507,7 +507,7 @@ def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[Probl
     named = {mix: plan.mixes[mix] for mix in mixes_of(plan, setting) if mix in plan.mixes}
     known = {mix: kinds for mix, kinds in named.items() if all(kind in KINDS for kind in kinds)} or {"": ()}
     of_mixes = msgspec.structs.replace(plan, mixes=known)
-    for hosts in places or [HostsPlan(lab=servers) for servers in setting.servers]:
+    for hosts in places or [HostsPlan(simulated=servers) for servers in setting.servers]:
         for mix in known:
             run = run_plan(of_mixes, hosts, setting, mix, 0, plan.name)
             problems += [what._replace(within=f"settings {number}") for what in checks.problems(run)]

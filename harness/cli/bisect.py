@@ -21,11 +21,11 @@ from onethrone.harness.cli import systems
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
 from onethrone.harness.cli.run import given_trust, schedule_file, source_plan
 from onethrone.harness.common import exit_codes
+from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import checks, trust
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.plan.toml import did_you_mean
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import version
 from onethrone.harness.runs import consent

@@ -67,8 +67,9 @@ def check(
       onethrone hosts check --plan nightly.toml
     """
     from onethrone.harness.cli.run import given_trust
+    from onethrone.harness.common import toml
     from onethrone.harness.hosts.check import render
-    from onethrone.harness.plan import checks, toml
+    from onethrone.harness.plan import checks
     from onethrone.harness.plan import schema as plans
     from onethrone.harness.plan.file import load
     from onethrone.harness.plan.hosts import host_spec, on_hosts

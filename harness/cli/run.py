@@ -19,7 +19,7 @@ from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry as provisioners
 from onethrone.harness.hosts.provision.base import HostSpec
 from onethrone.harness.hosts.ssh import SshTransport
-from onethrone.harness.plan import checks, toml, trust
+from onethrone.harness.plan import checks, document, trust
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load, read
 from onethrone.harness.plan.hosts import on_hosts
@@ -206,7 +206,8 @@ def _untrusted(
     source = plan_path or (schedule and _plan_beside(schedule, needed=not hosts))
     try:
         if source:
-            trust.admit(source, toml.read(source), stance._replace(granted=False), of_run=plan_path is None, quiet=True)
+            parsed = document.read(source, plans.Plan, saved=plan_path is None)
+            trust.admit(source, parsed, stance._replace(granted=False), of_run=plan_path is None, quiet=True)
     except trust.Untrusted as untrusted:
         return untrusted
     return None
@@ -230,7 +231,11 @@ def given_trust(trusted: bool, hosts: str | None, ssh_config: Path | None, syste
     """What the options say about a foreign plan: whether it is trusted, and which of its keys they replace."""
     replaced = ["hosts.ssh_config"] if ssh_config or hosts else []
     if hosts:
-        replaced += ["hosts.make", "hosts.names", *(["hosts.outside"] if provisioners.parse(hosts).provisioned else [])]
+        replaced += [
+            "hosts.make",
+            "hosts.names",
+            *(["hosts.power_command"] if provisioners.parse(hosts).provisioned else []),
+        ]
     if system and systems.ensembles(system)[0].default:
         replaced += ["system", "hosts.systems"]
     return trust.Trust(trusted, tuple(replaced))

@@ -283,7 +283,7 @@ def keep(ensembles: Ensembles, choices: Sequence[int], folder: Path, command: st
     plan = Plan(
         name=NAME,
         system_settings=SETTINGS.of_servers(),
-        hosts=HostsPlan(lab=ensembles.bounds.servers),
+        hosts=HostsPlan(simulated=ensembles.bounds.servers),
         ensemble=EnsemblePlan(bug=ensembles.bug),
         time=TimePlan(limit_s=schedule.duration_s),
         nemesis=NemesisPlan(schedule="schedule.json"),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from onethrone.harness.common.problems import Problem
+from onethrone.harness.common.toml import Problem
 
 
 class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,6 +1,6 @@
 """What cannot be carried out of a plan, said before anything is made.
 
-A range of a single number stands in its type (`msgspec.Meta`), and `wrong_numbers` looks at all of them.  What follows
+A range of a single number stands in its type (`msgspec.Meta`), and `out_of_range` looks at all of them.  What follows
 from several keys, or from the system under test, has a function here.
 """
 
@@ -9,18 +9,17 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, TypeVar, get_args, get_origin
+from typing import TypeVar
 
 import msgspec
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.common.problems import Problem
+from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import attach
 from onethrone.harness.plan.hosts import wrong_addresses
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
-from onethrone.harness.plan.toml import did_you_mean, hints_of, refuse, without_none
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import SupportsAttach
 from onethrone.harness.systems.base import SupportsValidation, System
@@ -48,7 +47,7 @@ def check(plan: Plan, where: Path | str) -> Plan:
 def problems(plan: Plan) -> list[Problem]:
     """Everything that is wrong with a plan."""
     ensemble = plan.ensemble
-    found = [*_wrong_places(plan), *wrong_numbers(plan), *_wrong_text(plan)]
+    found = [*_wrong_places(plan), *out_of_range(plan), *_wrong_text(plan)]
     found += [
         Problem("nemesis", "kinds", f"there is no {kind!r}{did_you_mean(kind, KINDS)}")
         for kind in plan.nemesis.kinds
@@ -59,7 +58,7 @@ def problems(plan: Plan) -> list[Problem]:
         names = host_names(plan)
     except UsageError as error:
         found.append(Problem("hosts", "", f"{error.message}. {error.remedy}".rstrip(". ")))
-        plan = plan.replace(hosts=HostsPlan(lab=MIN_PARTICIPANTS))  # for what does not depend on the hosts
+        plan = plan.replace(hosts=HostsPlan(simulated=MIN_PARTICIPANTS))  # for what does not depend on the hosts
     else:
         found += wrong_addresses(plan.hosts.network, plan.hosts.addresses, names)
         strangers = [host for host in plan.hosts.systems if host not in names]
@@ -90,9 +89,9 @@ def _wrong_text(plan: Plan) -> Iterator[Problem]:
 def _wrong_together(plan: Plan) -> Iterator[str]:
     """Kinds that cannot be drawn from on hosts.
 
-    A given schedule may have none of them.  A simulated run (`lab = N`) can do them all.
+    A given schedule may have none of them.  A simulated run can do them all.
     """
-    if not plan.nemesis.schedule and not plan.hosts.lab:
+    if not plan.nemesis.schedule and not plan.hosts.simulated:
         yield from conflicts(plan.nemesis.kinds)
         for kind in plan.nemesis.kinds:
             if kind in KINDS and KINDS[kind].needs == HOST_CLOCK and not plan.hosts.allow_host_clock:
@@ -103,7 +102,7 @@ def _wrong_attach(plan: Plan) -> list[Problem]:
     """What is wrong with servers that run already, and what cannot be asked of them."""
     found = attach.wrong(plan.attach)
     if plan.attach.wanted:
-        if plan.hosts.make or plan.hosts.lab:
+        if plan.hosts.make or plan.hosts.simulated:
             found.append(
                 Problem("attach", "", "hosts that are made for a run have no servers yet; name hosts that exist")
             )
@@ -117,48 +116,6 @@ def _wrong_attach(plan: Plan) -> list[Problem]:
         if not issubclass(registry.load(plan.system), SupportsAttach):
             found.append(Problem("attach", "", f"{plan.system} cannot be attached; a system in a TOML file can"))
     return found
-
-
-# ---- numbers ---------------------------------------------------------------------------------------------------------
-
-
-def wrong_numbers(table: msgspec.Struct, at: str = "") -> list[Problem]:
-    """Every number of a table, and of the tables in it, that is out of the range that its type gives."""
-    found = []
-    for key, hint in hints_of(type(table), ranges=True).items():
-        value = getattr(table, key)
-        if isinstance(value, msgspec.Struct) and hint is type(value):
-            found += wrong_numbers(value, f"{at}.{key}" if at else key)
-        elif value is not None:
-            found += [Problem(at, key, why) for why in _out_of_range(value, without_none(hint))]
-    return found
-
-
-def _out_of_range(value: Any, hint: Any) -> Iterator[str]:
-    if get_origin(hint) is Annotated:
-        ranges = [part for part in get_args(hint)[1:] if isinstance(part, msgspec.Meta)]
-        yield from (f"{_range(meta)}, not {value:g}" for meta in ranges if not _within(value, meta))
-    elif isinstance(value, tuple) and get_origin(hint) is tuple:
-        for part in value:
-            yield from _out_of_range(part, get_args(hint)[0])
-    elif isinstance(value, dict) and get_origin(hint) is dict:
-        for part in value.values():
-            yield from _out_of_range(part, get_args(hint)[1])
-
-
-def _within(value: float, meta: msgspec.Meta) -> bool:
-    """Not a number (nan) is within nothing."""
-    return (
-        (meta.gt is None or value > meta.gt)
-        and (meta.ge is None or value >= meta.ge)
-        and (meta.le is None or value <= meta.le)
-    )
-
-
-def _range(meta: msgspec.Meta) -> str:
-    if meta.gt is not None:
-        return f"above {meta.gt}, at most {meta.le:.0f}"
-    return f"from {meta.ge} to {meta.le:.0f}" if meta.le is not None else f"{meta.ge} or more"
 
 
 # ---- hosts, voters ---------------------------------------------------------------------------------------------------
@@ -219,7 +176,7 @@ def _wrong_settings(plan: Plan) -> list[Problem]:
     settings, at = plan.system_settings, f"system.{plan.system}"
     if settings is None:
         return []
-    found = wrong_numbers(settings, at)
+    found = out_of_range(settings, at)
     return found + [
         Problem(at, "", what) for what in (settings.problems() if isinstance(settings, SupportsValidation) else ())
     ]

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.common.problems import KeyPath, Problem
-from onethrone.harness.plan import checks, toml, trust
+from onethrone.harness.common import toml
+from onethrone.harness.common.toml import KeyPath, Problem
+from onethrone.harness.plan import checks, document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Brought, Trust
 from onethrone.harness.systems import registry
@@ -23,7 +24,7 @@ def read(path: Path) -> Plan:
     The result is for looking at.  A plan that is to be carried out comes from `load`.
     """
     problems: list[Problem] = []
-    plan = toml.decode(toml.read(path), Plan, problems, as_data=True)
+    plan = document.decode(document.read(path, Plan, saved=True), Plan, problems, as_data=True)
     toml.refuse(path, problems)
     return _with_paths(plan, path)
 
@@ -42,11 +43,12 @@ def load(
     still change it.
     """
     problems: list[Problem] = []
-    document = trust.admit(path, toml.read(path), trusted, of_run=of_run, also=also, resumed=resumed)
-    plan = toml.decode(document, Plan, problems)
+    parsed = document.read(path, Plan, saved=of_run or resumed is not None)
+    admitted = trust.admit(path, parsed, trusted, of_run=of_run, also=also, resumed=resumed)
+    plan = document.decode(admitted, Plan, problems)
     if problems:
         found = independent(problems, checks.problems(plan))
-        toml.refuse(path, [*problems, *(what for what in found if "hosts" in document or what.place != ("hosts",))])
+        toml.refuse(path, [*problems, *(what for what in found if "hosts" in admitted or what.key_path != ("hosts",))])
     return _with_paths(plan, path)
 
 
@@ -81,9 +83,9 @@ def independent(unreadable: Iterable[Problem], found: Iterable[Problem]) -> Iter
 
     Such a key counts as not given, so a check may miss it: without a readable `[hosts] names` there are no hosts.
     """
-    spoiled = [problem.place for problem in unreadable]
+    spoiled = [problem.key_path for problem in unreadable]
     for problem in found:
-        if not any(_follows(problem.place, key) for key in spoiled):
+        if not any(_follows(problem.key_path, key) for key in spoiled):
             yield problem
 
 

@@ -7,7 +7,7 @@ make = "lab:5"                                     # made for the run, as `--hos
 names = ["n1", "n2", "n3"]                         # hosts that exist
 ssh_config = "cluster/ssh_config"
 network = "10.99.0.0/24"                           # where they reach each other
-outside = "/usr/local/bin/my-cloud"                # a command with power over whole hosts (docs/hosts.md)
+power_command = "/usr/local/bin/my-cloud"          # a command with power over whole hosts (docs/hosts.md)
 allowed = ["n1", "n2", "n3"]                       # their owner agrees that faults hit them
 allow_host_clock = true                            # ... and set the clocks of the hosts themselves
 ssh = "openssh"                                    # connect with the system's `ssh`; by default with paramiko
@@ -19,11 +19,12 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
+from typing import ClassVar
 
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.problems import Problem
+from onethrone.harness.common.toml import Problem
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.root import STATE_DIRECTORY
@@ -36,10 +37,12 @@ SIMULATED_MAX = 99
 class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Where the servers run."""
 
+    RENAMED: ClassVar = {"outside": "power_command", "lab": 'make, as in make = "lab:5"'}
+
     make: str = ""
     """Which hosts to make, as `--hosts` takes it: "lab:5"; empty means that `names` are hosts that exist."""
-    lab: int = 0
-    """How plans of 0.1 say `make = "lab:5"`: the number alone."""
+    simulated: int = 0
+    """The number of servers, in the plan that a simulated run saves.  On hosts, that plan gets a lab of this size."""
     names: tuple[str, ...] = ()
     ssh_config: str = ""
     """The OpenSSH config that knows `names`; empty is the user's own."""
@@ -51,7 +54,7 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The network in which hosts reach each other, as "10.99.0.0/24"; empty: it is found by trying."""
     addresses: dict[str, str] = msgspec.field(default_factory=dict)
     """By host, the address that its peers use; of a host that is not in it, `network` says."""
-    outside: str = ""
+    power_command: str = ""
     """The command that has power over whole hosts that exist (`harness.hosts.power_command.client`); empty: nobody
     has."""
     ssh: SshTransport = "paramiko"
@@ -80,13 +83,13 @@ def wrong_addresses(network: str, addresses: Mapping[str, str], names: Collectio
 
 def host_spec(hosts: HostsPlan) -> HostSpec:
     """The hosts that a plan asks for.  Raises UsageError."""
-    ways = [hosts.make != "", hosts.lab != 0, hosts.names != ()].count(True)
+    ways = [hosts.make != "", hosts.simulated != 0, hosts.names != ()].count(True)
     if ways != 1:
         what = "no hosts are given" if ways == 0 else "hosts are given in two ways"
         remedy = "Make them (make = 'lab:5'), or name hosts that exist (names = ['n1', 'n2', 'n3']), or use --hosts"
         raise UsageError(what, remedy=remedy)
     ssh_config = Path(hosts.ssh_config) if hosts.ssh_config else None
-    made = hosts.make or (f"lab:{hosts.lab}" if hosts.lab else "")
+    made = hosts.make or (f"lab:{hosts.simulated}" if hosts.simulated else "")
     return registry.parse(made, ssh_config) if made else registry.existing(hosts.names, ssh_config)
 
 
@@ -98,10 +101,10 @@ def on_hosts(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:
         addresses={}
         if spec.provisioned
         else {name: one for name, one in hosts.addresses.items() if name in spec.names},
-        outside="" if spec.provisioned else hosts.outside,
+        power_command="" if spec.provisioned else hosts.power_command,
         allow_host_clock=hosts.allow_host_clock and spec.names == hosts.names,
         make=spec.text if spec.provisioned else "",
-        lab=0,
+        simulated=0,
         names=() if spec.provisioned else spec.names,
         ssh_config=str(spec.ssh_config or ""),
     )
@@ -109,6 +112,6 @@ def on_hosts(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:
 
 def names_of(hosts: HostsPlan) -> tuple[str, ...]:
     """The names of the hosts, in the order of the servers' ids.  Raises UsageError."""
-    if HOSTS_MAX < hosts.lab <= SIMULATED_MAX:  # the plan of a simulated run, whose servers need no hosts
-        return tuple(f"n{number}" for number in range(1, hosts.lab + 1))
+    if HOSTS_MAX < hosts.simulated <= SIMULATED_MAX:  # the plan of a simulated run, whose servers need no hosts
+        return tuple(f"n{number}" for number in range(1, hosts.simulated + 1))
     return host_spec(hosts).names

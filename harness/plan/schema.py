@@ -32,7 +32,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.plan import toml
+from onethrone.harness.plan import document
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan as HostsPlan  # noqa: PLC0414 - a table of the plan, known here as well
 from onethrone.harness.plan.hosts import names_of
@@ -136,7 +136,7 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return self.replace(nemesis=msgspec.structs.replace(self.nemesis, max_down=both.max_down, never=both.never))
 
     def to_toml(self) -> str:
-        return toml.to_toml(self)
+        return document.dumps(self)
 
 
 def host_names(plan: Plan) -> tuple[str, ...]:

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.problems import Problem
-from onethrone.harness.plan import toml
+from onethrone.harness.common import toml
+from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import notation, registry
 

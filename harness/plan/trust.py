@@ -26,9 +26,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from onethrone.harness import UsageError
-from onethrone.harness.common import files, origin
+from onethrone.harness.common import files, origin, toml
 from onethrone.harness.hosts.root import STATE_DIRECTORY
-from onethrone.harness.plan import toml
+from onethrone.harness.plan.document import TARGETS, read, system_tables, with_absolute_paths
+from onethrone.harness.plan.schema import Plan
 from onethrone.harness.systems import notation
 
 OPTION = "--trust"
@@ -59,7 +60,7 @@ _DATA = {
 
 _EFFECTS = {
     "hosts.ssh_config": "OpenSSH obeys this file, and runs its commands on this machine",
-    "hosts.outside": "this command runs on this machine",
+    "hosts.power_command": "this command runs on this machine",
     "hosts.make": "these hosts are made, and their packages installed",
     "hosts.ensembles": "these hosts are used or made, and their packages installed",
     "hosts.directory": "root makes and removes folders here on each host",
@@ -166,7 +167,7 @@ def admit_all(paths: Iterable[Path], trust: Trust, resumed: Path) -> None:
     """Raise Untrusted with what all plans of a folder bring, since one --trust admits them all."""
     brought: list[Brought] = []
     for path in () if trust.granted else paths:
-        document = toml.read(path)
+        document = read(path, Plan, saved=True)
         brought += [] if _is_sealed(path, document, []) else brought_by(document)
     if brought:
         raise Untrusted(path, list(dict.fromkeys([*brought, *_links_out(resumed)])))
@@ -177,16 +178,15 @@ def write(path: Path, text: str, also: Iterable[Brought] = (), *, sealed: bool =
 
     A plan that was admitted only by --trust must not be `sealed`: that would trust it from then on.
     """
-    document = toml.with_files(tomllib.loads(text), path.parent)
+    document = with_absolute_paths(tomllib.loads(text), path.parent)
     seals = dict.fromkeys([_seal(path, document, []), _seal(path, document, list(also))])  # not every reader has `also`
     files.put(path, (text + "".join(f"\n{_SEAL}{seal}\n" for seal in seals if seal and sealed)).encode())
 
 
 def brought_by(document: dict[str, Any]) -> list[Brought]:
     """Everything in a run's plan or a campaign's that is more than data, except its consent."""
-    settings = document.get("settings")
-    tables = [table for table in settings if isinstance(table, dict)] if isinstance(settings, list) else []
-    texts = (text for table in (document | {"settings": ""}, *tables) for text in _texts(table))
+    _, *targets = system_tables(document)
+    texts = (text for table in (document | {TARGETS: ""}, *targets) for text in _texts(table))
     return list(dict.fromkeys(text for text in texts if text.key not in CONSENT and not _is_data(text)))
 
 
@@ -298,7 +298,7 @@ def _content(path: Path) -> bytes:
 def _commands(description: Path) -> list[str]:
     """Every text of a described system except its patterns and claims: any of them may end up in a command."""
     try:
-        document = toml.read(description, what="system")
+        document = toml.read(description, noun="system")
     except UsageError as error:
         return [error.message]
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in ("says", "claims")}

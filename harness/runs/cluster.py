@@ -70,7 +70,9 @@ def cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[C
         found = _reach(remotes, made, plan.hosts, ports, privilege)
         found.refuse()
         power_command = (
-            PowerCommand(tuple(shlex.split(plan.hosts.outside))) if plan.hosts.outside else made.power_command
+            PowerCommand(tuple(shlex.split(plan.hosts.power_command)))
+            if plan.hosts.power_command
+            else made.power_command
         )
         able = {
             report.host: {

@@ -24,10 +24,10 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
+from onethrone.harness.common.toml import DOTS_MAX
 from onethrone.harness.experiments.bisect.bisection import Bisection
 from onethrone.harness.experiments.failover.figures import Failover
 from onethrone.harness.experiments.failover.words import headline
-from onethrone.harness.plan.toml import DOTS_MAX
 from onethrone.harness.serve.tree import NotThere, Tree
 
 DEPTH_MAX = 6

@@ -6,9 +6,9 @@ import re
 from decimal import Decimal
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.problems import Problem
+from onethrone.harness.common import toml
+from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan import schema as plans
-from onethrone.harness.plan import toml
 from onethrone.harness.plan.checks import wrong_voters
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.knobs import Branch

@@ -36,7 +36,7 @@ def plan_of(run: SimulatedRun) -> Plan:
         name=NAME,
         seed=run.seed,
         system_settings=settings.of_servers(),
-        hosts=HostsPlan(lab=run.servers),
+        hosts=HostsPlan(simulated=run.servers),
         ensemble=EnsemblePlan(
             observers=tuple(f"n{run.servers - n}" for n in reversed(range(settings.observers))),
             groups=tuple(tuple(f"n{sid}" for sid in group) for group in settings.groups),

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 
 from onethrone.harness import UsageError
-from onethrone.harness.plan.toml import did_you_mean
+from onethrone.harness.common.toml import did_you_mean
 
 _VERSION = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 """Safe in a shell command, and as the name of a folder."""

@@ -17,8 +17,8 @@ from functools import cache
 import msgspec
 
 from onethrone.harness import UsageError
+from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan.schema import MAX_WORKERS, Plan, WorkloadPlan, ensemble_of, host_names, system_of
-from onethrone.harness.plan.toml import did_you_mean
 from onethrone.harness.runs.scheduling import over_limits, value_of
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES

@@ -35,10 +35,8 @@ import msgspec
 from msgspec import Meta
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
-from onethrone.harness.common import durations
-from onethrone.harness.common.problems import Problem
-from onethrone.harness.plan import toml
-from onethrone.harness.plan.checks import wrong_numbers
+from onethrone.harness.common import durations, toml
+from onethrone.harness.common.toml import Problem, out_of_range
 from onethrone.harness.systems.base import BOOT_BOUND_S
 from onethrone.harness.systems.toml_system import patterns
 
@@ -122,7 +120,7 @@ class SystemFile(msgspec.Struct, frozen=True):
 
 def read(path: Path) -> SystemFile:
     """Raises UsageError, with everything that is wrong."""
-    document = toml.read(path, what="system")
+    document = toml.read(path, noun="system")
     says = document.get("says")
     if isinstance(says, dict):
         document["says"] = {key: [value] if isinstance(value, str) else value for key, value in says.items()}
@@ -139,9 +137,9 @@ def read(path: Path) -> SystemFile:
 
 
 def _wrong(found: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
-    yield from wrong_numbers(found)
+    yield from out_of_range(found)
     if found.clients is not None:
-        yield from wrong_numbers(found.clients, "clients")
+        yield from out_of_range(found.clients, "clients")
         yield from (
             Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")
             for key in ("write", "read", "read_all")

@@ -49,10 +49,10 @@ def test_a_key_that_belongs_into_a_table_of_a_setting_is_refused_with_the_table(
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
-    assert "[settings 1] bug: there is no such key; it belongs into ensemble = { bug = ... }" in message
-    assert "rate_per_s: there is no such key; it belongs into workload = { rate_per_s = ... }" in message
-    assert "convergence_s: there is no such key; it belongs into bounds = { convergence_s = ... }" in message
-    assert "processes: there is no such key; it belongs into simulator = { processes = ... }" in message
+    assert "[settings 1] bug: there is no such key; it belongs in ensemble = { bug = ... }" in message
+    assert "rate_per_s: there is no such key; it belongs in workload = { rate_per_s = ... }" in message
+    assert "convergence_s: there is no such key; it belongs in bounds = { convergence_s = ... }" in message
+    assert "processes: there is no such key; it belongs in simulator = { processes = ... }" in message
 
 
 def test_a_setting_may_be_of_any_system_with_its_own_settings(tmp_path: Path) -> None:
@@ -77,7 +77,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
     message = str(caught.value)
     assert "night.toml:1: naem: there is no such key (did you mean name?)" in message
     assert "[settings 1] systme: there is no such key (did you mean system?)" in message
-    assert "[settings 2] share: needs a whole number, not the text 'a'" in message
+    assert "[settings 2] share: needs a whole number, not the string 'a'" in message
     assert "[settings 2.ensemble] tick: there is no such key (did you mean tick_ms?)" in message
 
 

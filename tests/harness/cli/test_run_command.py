@@ -85,7 +85,7 @@ def test_a_folder_is_called_kept_only_once_it_is(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(runs, "cluster", none)
     said: list[str] = []
     monkeypatch.setattr(Progress, "log", lambda _, text: said.append(text))
-    plan = Plan(name="x", hosts=HostsPlan(lab=3))
+    plan = Plan(name="x", hosts=HostsPlan(simulated=3))
     with pytest.raises(UsageError, match="cannot be used"):
         runs.carry_out(plan, tmp_path / "results", Progress(quiet=True))
     assert not (tmp_path / "results").exists()
@@ -115,7 +115,7 @@ def test_the_shortest_time_that_the_help_names_is_enough_and_a_second_less_is_no
     option = next(param for param in run.run.params if param.name == "time_limit")
     assert isinstance(option, click.Option)
     least_s = float(re.findall(r"(\S+) s with the default", option.help or "")[0])
-    plan = Plan(hosts=HostsPlan(lab=5), time=TimePlan(limit_s=least_s))
+    plan = Plan(hosts=HostsPlan(simulated=5), time=TimePlan(limit_s=least_s))
     assert scheduling.draw(plan, system_of(plan), {"nft"}).schedule.duration_s == least_s
     short = plan.replace(time=TimePlan(limit_s=least_s - 1))
     with pytest.raises(UsageError, match="too short"):

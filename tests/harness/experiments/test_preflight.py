@@ -18,7 +18,7 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis import schedule as schedules
 from tests.support.paths import HISTORIES
 
-PLAN = Plan(name="p", hosts=HostsPlan(lab=3))
+PLAN = Plan(name="p", hosts=HostsPlan(simulated=3))
 
 
 def rounds(outcome: Outcome = "led") -> list[Round]:

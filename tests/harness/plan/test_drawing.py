@@ -12,7 +12,7 @@ from onethrone.harness.simulator.run import drawn_for
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis.schedule import Schedule
 
-PLAN = Plan(name="p", hosts=HostsPlan(lab=3))
+PLAN = Plan(name="p", hosts=HostsPlan(simulated=3))
 
 
 def cut_s(schedule: Schedule) -> float:

@@ -11,8 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.harness import UsageError
-from onethrone.harness.common.problems import Problem, line_of
-from onethrone.harness.plan import checks, toml
+from onethrone.harness.common import toml
+from onethrone.harness.common.toml import Problem, line_of
+from onethrone.harness.plan import checks
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.file import load
 from onethrone.harness.systems.zookeeper.release import ReleaseSettings
@@ -31,7 +32,7 @@ def test_a_plan_written_out_and_read_again_is_the_same_plan(tmp_path: Path) -> N
     plan = plans.Plan(
         name="nightly",
         seed=41,
-        hosts=plans.HostsPlan(lab=5),
+        hosts=plans.HostsPlan(simulated=5),
         system_settings=ZooKeeperSettings(tick_ms=300),
         ensemble=plans.EnsemblePlan(observers=("n5",), weights={"n1": 2}, groups=(("n1", "n2"), ("n3", "n4"))),
     )
@@ -39,7 +40,7 @@ def test_a_plan_written_out_and_read_again_is_the_same_plan(tmp_path: Path) -> N
 
 
 def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path: Path) -> None:
-    text = "sed = 1\n[hosts]\nlab = 5\n[ensemble]\ntick_mss = 5\n[time]\nlimit_s = 'long'\n"
+    text = "sed = 1\n[hosts]\nmake = 'lab:5'\n[ensemble]\ntick_mss = 5\n[time]\nlimit_s = 'long'\n"
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
@@ -55,32 +56,38 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
     ("text", "reason"),
     [
         ("", "no hosts are given"),
-        ("[hosts]\nlab = 5\nnames = ['a', 'b', 'c']", "in two ways"),
-        ("[hosts]\nlab = 2", "at least 3 participants"),
-        ("[hosts]\nlab = 1000", "from 1 to"),
-        ("[hosts]\nlab = 99999999999999999", "from 1 to"),
-        ("seed = 1" + 400 * "0" + "\n[hosts]\nlab = 3", "seed: a number of over 100 digits"),
-        ("[hosts]\nlab = 3\n[system.onethrone]\ntick_ms = 1" + 400 * "0", "tick_ms: a number of over 100 digits"),
+        ("[hosts]\nmake = 'lab:5'\nnames = ['a', 'b', 'c']", "in two ways"),
+        ("[hosts]\nmake = 'lab:2'", "at least 3 participants"),
+        ("[hosts]\nmake = 'lab:1000'", "from 1 to"),
+        ("[hosts]\nmake = 'lab:99999999999999999'", "from 1 to"),
+        ("seed = 1" + 400 * "0" + "\n[hosts]\nmake = 'lab:3'", "seed: a number of over 100 digits"),
+        (
+            "[hosts]\nmake = 'lab:3'\n[system.onethrone]\ntick_ms = 1" + 400 * "0",
+            "tick_ms: a number of over 100 digits",
+        ),
         ("[hosts]\nmake = 'lab:0'", "from 1 to"),
         ("[hosts]\nmake = 'lba:5'", "did you mean lab?"),
         ("[hosts]\nnames = ['a', 'a', 'b', 'c']", "named twice"),
-        ("[hosts]\nlab = 3\n[ensemble]\nobservers = ['n9']", "[ensemble] observers: n9 is not one of the servers"),
-        ("[hosts]\nlab = 3\n[ensemble]\ngroups = [['n1'], ['n2']]", "exactly one group"),
-        ("[hosts]\nlab = 3\nssh_config = 'x'", "of their own"),
+        (
+            "[hosts]\nmake = 'lab:3'\n[ensemble]\nobservers = ['n9']",
+            "[ensemble] observers: n9 is not one of the servers",
+        ),
+        ("[hosts]\nmake = 'lab:3'\n[ensemble]\ngroups = [['n1'], ['n2']]", "exactly one group"),
+        ("[hosts]\nmake = 'lab:3'\nssh_config = 'x'", "of their own"),
         ("[hosts]\nnames = ['a', 'b', 'c']\nnetwork = '10.99'", "[hosts] network: '10.99' is not a network"),
         ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = { a = 'b' }", "[hosts] addresses: a: 'b' is not an IP address"),
         ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = { d = '10.0.0.1' }", "addresses: d is not one of the hosts"),
-        ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = ['10.0.0.1']", "[hosts] addresses: needs a table of texts"),
-        ("[hosts]\nlab = 3\ndirectory = 'relative'", "an absolute path"),
-        ("[hosts]\nlab = 3\ndirectory = '/tmp/../etc'", "an absolute path"),
-        ("[hosts]\nlab = 3\ndirectory = '/tmp/%s'" % ("x" * 60), "take a shorter name"),
-        ("[hosts]\nlab = 3\n[time]\nlimit_s = 0", "limit_s: above 0, at most 604800, not 0"),
-        ("[hosts]\nlab = 3\n[time]\nlimit_s = inf", "not inf"),
-        ("[hosts]\nlab = 3\n[time]\nstart_s = nan", "not nan"),
-        ("[hosts]\nlab = 3\n[nemesis]\nlease_s = 1e12", "lease_s: above 0"),
-        ("[hosts]\nlab = 3\n[nemesis]\nkinds = ['kil']", "there is no 'kil' (did you mean kill?)"),
+        ("[hosts]\nnames = ['a', 'b', 'c']\naddresses = ['10.0.0.1']", "[hosts] addresses: needs a table of strings"),
+        ("[hosts]\nmake = 'lab:3'\ndirectory = 'relative'", "an absolute path"),
+        ("[hosts]\nmake = 'lab:3'\ndirectory = '/tmp/../etc'", "an absolute path"),
+        ("[hosts]\nmake = 'lab:3'\ndirectory = '/tmp/%s'" % ("x" * 60), "take a shorter name"),
+        ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = 0", "limit_s: above 0, at most 604800, not 0"),
+        ("[hosts]\nmake = 'lab:3'\n[time]\nlimit_s = inf", "not inf"),
+        ("[hosts]\nmake = 'lab:3'\n[time]\nstart_s = nan", "not nan"),
+        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nlease_s = 1e12", "lease_s: above 0"),
+        ("[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['kil']", "there is no 'kil' (did you mean kill?)"),
         (
-            "system = 'tests.toys.claimant:Claimant'\n[hosts]\nlab = 3\n[nemesis]\nkinds = ['clock']",
+            "system = 'tests.toys.claimant:Claimant'\n[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['clock']",
             "that would be bent",
         ),
         (
@@ -91,23 +98,23 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
             "[hosts]\nmake = 'vms:3'\n[nemesis]\nkinds = ['power-cut', 'disk-full']",
             "cannot be in one run: for disk-full",
         ),
-        ("[hosts]\nlab = 3\n[workload]\nrate_per_s = 1e9", "rate_per_s"),
-        ("[hosts]\nlab = 3\n[ensemble]\nclient_port = 2888", "three different ports"),
-        ("[hosts]\nlab = 3\n[ensemble]\nclient_port = 70000", "client_port: above 0, at most 65535"),
-        ("[hosts]\nlab = 3\n[bounds]\nconvergence_s = -1", "convergence_s: from 0"),
-        ("seed = -1\n[hosts]\nlab = 3", "seed: from 0"),
-        ("system = 'consul'\n[hosts]\nlab = 3", "there is no 'consul'"),
+        ("[hosts]\nmake = 'lab:3'\n[workload]\nrate_per_s = 1e9", "rate_per_s"),
+        ("[hosts]\nmake = 'lab:3'\n[ensemble]\nclient_port = 2888", "three different ports"),
+        ("[hosts]\nmake = 'lab:3'\n[ensemble]\nclient_port = 70000", "client_port: above 0, at most 65535"),
+        ("[hosts]\nmake = 'lab:3'\n[bounds]\nconvergence_s = -1", "convergence_s: from 0"),
+        ("seed = -1\n[hosts]\nmake = 'lab:3'", "seed: from 0"),
+        ("system = 'consul'\n[hosts]\nmake = 'lab:3'", "there is no 'consul'"),
         (
-            "[hosts]\nlab = 3\n[ensemble]\nbug = 'half-quorums'",
+            "[hosts]\nmake = 'lab:3'\n[ensemble]\nbug = 'half-quorums'",
             "there is no 'half-quorums' (did you mean half-quorum?)",
         ),
         (
-            "system = 'zookeeper'\n[hosts]\nlab = 3\n[ensemble]\nbug = 'half-quorum'",
+            "system = 'zookeeper'\n[hosts]\nmake = 'lab:3'\n[ensemble]\nbug = 'half-quorum'",
             "no bug can be planted in zookeeper",
         ),
-        ("[hosts]\nlab = 3\n[ensemble.weights]\nn1 = 2", "give groups"),
+        ("[hosts]\nmake = 'lab:3'\n[ensemble.weights]\nn1 = 2", "give groups"),
         (
-            "[hosts]\nlab = 3\n[ensemble]\ngroups = [['n1', 'n2', 'n3']]\nweights = {n1 = 0, n2 = 0, n3 = 0}",
+            "[hosts]\nmake = 'lab:3'\n[ensemble]\ngroups = [['n1', 'n2', 'n3']]\nweights = {n1 = 0, n2 = 0, n3 = 0}",
             "all are 0, so no server can be elected",
         ),
         ("this is not toml", "cannot be read as a plan"),
@@ -122,7 +129,7 @@ def test_a_plan_that_cannot_be_run_is_refused_with_the_reason(tmp_path: Path, te
 
 def test_a_simulated_run_may_draw_kinds_that_spoil_each_other_on_hosts() -> None:
     kinds = ("power-cut", "disk-full", "clock", "host-clock")
-    assert checks.problems(plans.Plan(hosts=plans.HostsPlan(lab=5), nemesis=plans.NemesisPlan(kinds=kinds))) == []
+    assert checks.problems(plans.Plan(hosts=plans.HostsPlan(simulated=5), nemesis=plans.NemesisPlan(kinds=kinds))) == []
 
 
 def test_a_plan_that_is_not_there_is_a_clear_error(tmp_path: Path) -> None:
@@ -131,7 +138,7 @@ def test_a_plan_that_is_not_there_is_a_clear_error(tmp_path: Path) -> None:
 
 
 def test_paths_in_a_plan_are_relative_to_its_own_folder(tmp_path: Path) -> None:
-    plan = load(write(tmp_path, "[hosts]\nlab = 3\n[nemesis]\nschedule = 'schedule.json'\n"))
+    plan = load(write(tmp_path, "[hosts]\nmake = 'lab:3'\n[nemesis]\nschedule = 'schedule.json'\n"))
     assert plan.nemesis.schedule == str(tmp_path / "schedule.json")
 
 
@@ -166,12 +173,12 @@ NAME_ONE = 'system: name one system, as in system = "onethrone" or [system.oneth
 @pytest.mark.parametrize(
     ("text", "problems"),
     [
-        ("seed = 'x'", ["seed: needs a whole number, not the text 'x'"]),
+        ("seed = 'x'", ["seed: needs a whole number, not the string 'x'"]),
         ("seed = true", ["seed: needs a whole number, not true"]),
-        ("name = 7", ["name: needs a text, not 7"]),
+        ("name = 7", ["name: needs a string, not 7"]),
         ("hosts = 3", ["hosts: needs a table, not 3"]),
-        ("[hosts]\nnames = 'n1'", ["[hosts] names: needs a list of texts, not the text 'n1'"]),
-        ("[ensemble]\ngroups = ['n1']", ["[ensemble] groups: needs a list of lists of texts, not the list ['n1']"]),
+        ("[hosts]\nnames = 'n1'", ["[hosts] names: needs a list of strings, not the string 'n1'"]),
+        ("[ensemble]\ngroups = ['n1']", ["[ensemble] groups: needs a list of lists of strings, not the list ['n1']"]),
         ("[ensemble]\nweights = {n1 = 'x'}", ["[ensemble] weights: needs a table of whole numbers, not {n1 = 'x'}"]),
         ("[workload]\nrate_per_s = []", ["[workload] rate_per_s: needs a number, not the list []"]),
         (
@@ -184,17 +191,17 @@ NAME_ONE = 'system: name one system, as in system = "onethrone" or [system.oneth
         ("system = 7", [NAME_ONE]),
         ("[system.onethrone]\n[system.zookeeper]", [NAME_ONE]),
         ("[system.onethrone]\ntik_ms = 5", ["[system.onethrone] tik_ms: there is no such key (did you mean tick_ms?)"]),
-        ("[system.onethrone]\ntick_ms = 'x'", ["[system.onethrone] tick_ms: needs a whole number, not the text 'x'"]),
+        ("[system.onethrone]\ntick_ms = 'x'", ["[system.onethrone] tick_ms: needs a whole number, not the string 'x'"]),
         (
             "[system.onethrone]\ntick_ms = 5\n[ensemble]\ntick_ms = 5",
             ["[ensemble] tick_ms: stands in [system.onethrone], too; leave it out"],
         ),
         ("ensemble = 7", ["ensemble: needs a table, not 7"]),
-        ("[hosts]\nssh = 'telnet'", ["[hosts] ssh: needs 'paramiko' or 'openssh', not the text 'telnet'"]),
+        ("[hosts]\nssh = 'telnet'", ["[hosts] ssh: needs 'paramiko' or 'openssh', not the string 'telnet'"]),
         ("a = 1\nb = = 2", ["cannot be read as a plan: it is not TOML, at line 2, column 5"]),
         (
             "system = 'etcd'\n[system.etcd]",
-            ["cannot be read as a plan: the same key or table stands there twice, at line 2, column 13"],
+            ["cannot be read as a plan: the same key or table appears twice, at line 2, column 13"],
         ),
     ],
 )
@@ -221,9 +228,9 @@ def test_a_wrong_value_of_a_type_that_only_a_plug_in_has_is_refused_in_words() -
     document: dict[str, Any] = {"limit": "x", "mode": "c", "modes": ["c"], "limits": {"n1": "x"}}
     assert toml.decode(document, Unusual, problems) == Unusual()
     assert list(map(str, problems)) == [
-        "limit: needs a whole number, not the text 'x'",
-        "mode: needs 'a' or 'b', not the text 'c'",
-        "modes: needs a list of the texts 'a' or 'b', not the list ['c']",
+        "limit: needs a whole number, not the string 'x'",
+        "mode: needs 'a' or 'b', not the string 'c'",
+        "modes: needs a list of the strings 'a' or 'b', not the list ['c']",
         "limits: needs a table of values of the type float | None, not {n1 = 'x'}",
     ]
 
@@ -258,8 +265,8 @@ def test_every_mistake_of_a_plan_is_named_at_once_with_its_line_and_nothing_that
         load(file)
     assert [line.removeprefix(f"{file}:").partition(" (")[0] for line in str(caught.value).splitlines()] == [
         "1: nam: there is no such key",
-        "2: seed: needs a whole number, not the text 'seven'",
-        "4: [hosts] names: needs a list of texts, not the text 'n1'",
+        "2: seed: needs a whole number, not the string 'seven'",
+        "4: [hosts] names: needs a list of strings, not the string 'n1'",
         "7: [ensemble] bug: there is no 'half-quorun'",
         "9: [time] start_s: needs seconds, or a length of time as in 90s, 10m, 8h or 1d, not 'soon'",
         "10: [time] limit_s: above 0, at most 604800, not -3",
@@ -319,12 +326,12 @@ weights = { n1 = 1 }           # 17
 )
 def test_a_problem_has_the_line_of_its_key_or_of_the_table_that_lacks_it(problem: Problem, line: int | None) -> None:
     tomllib.loads(LINES)
-    assert line_of(LINES, problem.place) == line
+    assert line_of(LINES, problem.key_path) == line
 
 
 @given(st.text(alphabet="[]ab.='\"#\n{} "), st.text(alphabet="[]ab.: '"))
 def test_whatever_the_text_a_line_is_one_of_its_lines(text: str, table: str) -> None:
-    line = line_of(text, Problem(table, "a", "x").place)
+    line = line_of(text, Problem(table, "a", "x").key_path)
     assert line is None or 1 <= line <= len(text.splitlines())
 
 
@@ -349,7 +356,7 @@ def test_a_file_that_is_no_text_is_no_plan(tmp_path: Path) -> None:
 )
 def test_a_system_says_itself_what_it_cannot_be_or_do(tmp_path: Path, more: str, reason: str) -> None:
     system = "" if "[system" in more else f"system = '{TOY}'\n"
-    file = write(tmp_path, f"{system}[hosts]\nlab = 4\n{more}")
+    file = write(tmp_path, f"{system}[hosts]\nmake = 'lab:4'\n{more}")
     with pytest.raises(UsageError) as caught:
         checks.check(load(file), file)
     assert re.sub(rf"^{file}:\d+: ", "", str(caught.value)).startswith(reason)

@@ -26,6 +26,7 @@ from onethrone.harness.campaign import plan as campaigns
 from onethrone.harness.campaign.tally import add_up
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.common import origin
+from onethrone.harness.common.toml import hints_of
 from onethrone.harness.experiments.bisect.bisection import Bisection, TriedRelease
 from onethrone.harness.experiments.bisect.installer import Installer
 from onethrone.harness.experiments.failover.figures import Failover
@@ -33,7 +34,6 @@ from onethrone.harness.explore import search
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
-from onethrone.harness.plan.toml import hints_of
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import packed
 from onethrone.harness.shrink import emitted
@@ -108,7 +108,7 @@ HOSTILE: dict[str, tuple[dict[str, Any], str]] = {
         {"system": "zookeeper", "hosts": THEIR_HOSTS, "attach": {"pid_file": "/p", "log": "/l", "start": "reboot"}},
         f"sh -c '{TOUCH}; false'",
     ),
-    "outside": ({"system": "etcd", "hosts": {"names": NAMES, "outside": f"sh -c '{TOUCH}'"}}, TOUCH),
+    "power_command": ({"system": "etcd", "hosts": {"names": NAMES, "outside": f"sh -c '{TOUCH}'"}}, TOUCH),
     "packages": ({"system": "etcd", "hosts": {"make": "containers:3@trixie+miner"}}, "+miner"),
     "host name": ({"system": "etcd", "hosts": {"names": ["n1", "n2", "`reboot`"]}}, "`reboot`"),
 }
@@ -182,7 +182,7 @@ def test_a_foreign_run_of_an_installed_system_on_throw_away_hosts_needs_no_trust
 
 
 def test_what_an_option_replaces_needs_no_trust(onethrone: Command) -> None:
-    folder = run_with(system="NAME.extra:X", hosts=THEIR_HOSTS | {"outside": TOUCH})
+    folder = run_with(system="NAME.extra:X", hosts=THEIR_HOSTS | {"power_command": TOUCH})
     code, output = onethrone("run", "--schedule", folder, "--hosts", "lab:3", "--system", "etcd", "--dry-run")
     assert (code, "--trust" in output, "etcd --name=n1" in output) == (0, False, True), output
     assert not ran()
@@ -196,9 +196,11 @@ def test_the_simulator_needs_nothing_of_the_senders_hosts(onethrone: Command) ->
 
 def test_a_dry_run_of_your_own_plan_shows_its_commands(onethrone: Command) -> None:
     Path("thing.toml").write_text(DESCRIBED)
-    Path("plan.toml").write_text(tomli_w.dumps({"system": "thing.toml", "hosts": {"names": NAMES, "outside": "cloud"}}))
+    Path("plan.toml").write_text(
+        tomli_w.dumps({"system": "thing.toml", "hosts": {"names": NAMES, "power_command": "cloud"}})
+    )
     code, output = onethrone("run", "--plan", "plan.toml", "--dry-run")
-    assert (code, f"start = {TOUCH}" in output, "outside = cloud" in output) == (0, True, True), output
+    assert (code, f"start = {TOUCH}" in output, "power_command = cloud" in output) == (0, True, True), output
     assert "--trust" not in output
 
 
@@ -210,7 +212,7 @@ def own() -> Path:
     """The plan of a run that was made here, with commands and consent."""
     Path("mine.toml").write_text(DESCRIBED)
     path = run_with() / "plan.toml"
-    hosts = HostsPlan(names=NAMES, allowed=NAMES, allow_host_clock=True, outside="cloud")
+    hosts = HostsPlan(names=NAMES, allowed=NAMES, allow_host_clock=True, power_command="cloud")
     save(Plan(system=str(Path("mine.toml").resolve()), hosts=hosts), path)
     return path
 
@@ -225,7 +227,7 @@ def test_your_own_run_keeps_its_commands_and_consent(own: Path) -> None:
     Path("latest").symlink_to(own.parent)
     for path in (own, Path("latest/plan.toml"), edit(own, "seed = 0", "seed = 1")):
         hosts = load(path).hosts
-        assert (hosts.allowed, hosts.allow_host_clock, hosts.outside) == (NAMES, True, "cloud")
+        assert (hosts.allowed, hosts.allow_host_clock, hosts.power_command) == (NAMES, True, "cloud")
     assert Path("state/onethrone/key").stat().st_mode & 0o777 == 0o600
 
 
@@ -270,7 +272,7 @@ def test_every_text_of_a_plan_was_thought_about() -> None:
     keys = {*text_keys(Plan), *text_keys(campaigns.CampaignPlan)} - {"ensemble.weights.x"}
     assert {key for key in keys if trust.brought_by({key: "a:b; c"})} == {
         *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
-        *("hosts.ssh_config", "hosts.outside", "hosts.directory"),
+        *("hosts.ssh_config", "hosts.power_command", "hosts.directory"),
         *("attach.unit", "attach.container", "attach.pid_file", "attach.start", "attach.log"),
     }
 
@@ -342,7 +344,7 @@ def test_a_foreign_measurement_lists_what_all_its_plans_bring(onethrone: Command
     folder = run_with(system="NAME.extra:X")
     (folder / "plans").mkdir()
     (folder / "plan.toml").rename(folder / "plans" / "1.toml")
-    (folder / "plans" / "2.toml").write_text(tomli_w.dumps({"hosts": {"names": NAMES, "outside": "reboot"}}))
+    (folder / "plans" / "2.toml").write_text(tomli_w.dumps({"hosts": {"names": NAMES, "power_command": "reboot"}}))
     found = Failover(
         onethrone="0", began="", hosts="lab:3", cores=1, load=0.0, systems=["a", "b"], faults=["kill"], asked=1,
         rows=[], broken=[],

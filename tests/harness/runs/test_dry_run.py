@@ -18,7 +18,7 @@ def test_faults_that_only_some_systems_can_suffer_are_drawn_as_for_the_run_itsel
     """Our own leader can be asked to step down; ZooKeeper's cannot."""
 
     def kinds(system: str) -> set[str]:
-        plans = [Plan(system=system, seed=seed, hosts=HostsPlan(lab=5)) for seed in range(20)]
+        plans = [Plan(system=system, seed=seed, hosts=HostsPlan(simulated=5)) for seed in range(20)]
         return {fault.kind for plan in plans for fault in dry_run(plan).schedule.faults}
 
     assert "step-down" in kinds("onethrone")
@@ -31,4 +31,4 @@ def test_a_fault_that_the_run_would_refuse_for_the_system_is_refused(tmp_path: P
     Schedule(1, 3, 20.0, 1.0, 9.0, 14.0, (Fault("f1", "step-down", 2.0, 1.0, "leader"),)).save(file)
     nemesis = NemesisPlan(schedule=str(file)) if given else NemesisPlan(kinds=("step-down",))
     with pytest.raises(UsageError, match="has no way to ask its leader to step down"):
-        dry_run(Plan(system="zookeeper", hosts=HostsPlan(lab=3), nemesis=nemesis))
+        dry_run(Plan(system="zookeeper", hosts=HostsPlan(simulated=3), nemesis=nemesis))

@@ -345,7 +345,7 @@ def test_where_no_run_can_be_kept_no_campaign_begins(tmp_path: Path, capsys: pyt
 
 
 SHORT = Schedule(1, 3, 26.0, 1.0, 6.0, 16.0, (Fault("f1", "kill", 2.0, 1.0, "leader"),))
-LAB = HostsPlan(lab=3)
+LAB = HostsPlan(simulated=3)
 
 
 @pytest.mark.parametrize(

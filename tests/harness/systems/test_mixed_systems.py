@@ -162,7 +162,7 @@ def test_a_plan_names_the_mix_and_gives_it_back(tmp_path: Path) -> None:
         ("{ n4 = 'zookeeper' }", "n4 is not one of the hosts"),
         ("{ n1 = 'zookeper' }", "there is no 'zookeper' (there are: "),
         ("{ n1 = 'tests.toys.claimant:Claimant' }", "claimant can only be tested alone"),
-        ("'zookeeper'", "needs a table of texts, not the text 'zookeeper'"),
+        ("'zookeeper'", "needs a table of strings, not the string 'zookeeper'"),
     ],
 )
 def test_a_mix_that_cannot_be_is_refused_with_its_line(

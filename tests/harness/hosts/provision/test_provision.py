@@ -81,21 +81,21 @@ def test_names_are_hosts_that_exist_in_their_order() -> None:
 def test_the_text_of_a_spec_and_a_plan_of_it_are_that_spec_again(text: str) -> None:
     spec = registry.parse(text)
     assert registry.parse(spec.text) == spec
-    assert host_spec(on_hosts(HostsPlan(lab=9), spec)) == spec
+    assert host_spec(on_hosts(HostsPlan(simulated=9), spec)) == spec
     assert registry.parse(spec.first(2).text) == spec.first(2)
     assert spec.first(2).names == spec.names[:2]
 
 
 def test_a_plan_of_0_1_says_a_number_alone() -> None:
-    assert host_spec(HostsPlan(lab=3)) == registry.parse("lab:3")
+    assert host_spec(HostsPlan(simulated=3)) == registry.parse("lab:3")
 
 
 def test_the_plan_of_a_simulated_run_may_have_more_servers_than_there_are_hosts() -> None:
-    assert names_of(HostsPlan(lab=99)) == tuple(f"n{number}" for number in range(1, 100))
+    assert names_of(HostsPlan(simulated=99)) == tuple(f"n{number}" for number in range(1, 100))
     with pytest.raises(UsageError):
-        names_of(HostsPlan(lab=10**15))
+        names_of(HostsPlan(simulated=10**15))
     with pytest.raises(UsageError):
-        host_spec(HostsPlan(lab=99))
+        host_spec(HostsPlan(simulated=99))
 
 
 @pytest.mark.parametrize(

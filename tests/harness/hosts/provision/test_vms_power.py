@@ -63,7 +63,7 @@ def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str
     assert hosts.power_command is not None
     (folder / "plan.toml").write_text(
         f"{PLAN}{plan}[hosts]\nnames = {list(hosts.names)}\nssh_config = '{hosts.ssh_config}'\n"
-        f"outside = {json.dumps(shlex.join(hosts.power_command.command))}\n"
+        f"power_command = {json.dumps(shlex.join(hosts.power_command.command))}\n"
     )
     # The acts wait for a server only if it is down by then, and a slow machine takes its time to lose its power.
     over_s = faults[-1]["at_s"] + faults[-1]["for_s"] + (25 if faults[-1]["kind"] == "power-cut" else 5)

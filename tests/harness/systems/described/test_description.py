@@ -12,7 +12,7 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.cli import main, systems
-from onethrone.harness.plan import toml
+from onethrone.harness.plan import document
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.run_op import run_value
@@ -257,7 +257,7 @@ unique = "always"
 """
     assert refused(tmp_path, text) == [
         "1: stat: there is no such key (did you mean start?)",
-        "2: start: needs a text, not 3",
+        "2: start: needs a string, not 3",
         "3: ports: above 0, at most 65535, not 70000",
         "5: [says] leads: is not a pattern that RE2 reads: missing ): (a",
         "6: [says] looks: has a group 'term'; it may have none",
@@ -388,5 +388,5 @@ def test_a_plan_takes_the_file_along(tmp_path: Path) -> None:
 def test_the_plan_of_a_campaign_names_the_file_relative_to_itself(tmp_path: Path) -> None:
     (tmp_path / "thing.toml").write_text(THING)
     (tmp_path / "night.toml").write_text('[[settings]]\nname = "a"\nsystem = "thing.toml"\n')
-    (settings,) = toml.read(tmp_path / "night.toml")["settings"]
+    (settings,) = document.read(tmp_path / "night.toml", Plan)["settings"]
     assert settings["system"] == str(tmp_path / "thing.toml")

@@ -91,7 +91,7 @@ def test_settings_are_set_on_the_command_line_and_refused_there(tmp_path: Path) 
     zookeeper = ("--system", "zookeeper")
     assert refusal(*zookeeper, "--set", "jar=/x") == "--set jar: there is no such key (did you mean jars?)"
     assert refusal(*zookeeper, "--set", "jars") == "--set: 'jars' is not KEY=VALUE"
-    assert refusal("--set", "tick_ms=soon") == "--set tick_ms: needs a whole number, not the text 'soon'"
+    assert refusal("--set", "tick_ms=soon") == "--set tick_ms: needs a whole number, not the string 'soon'"
     assert refusal("--set", "tick_ms=0") == "[system.onethrone] tick_ms: above 0, at most 60000, not 0"
     assert "there is no jar in /nowhere" in refusal(*zookeeper, "--set", "tick_ms=200", "--set", "jars=/nowhere")
     assert not (tmp_path / "results").exists()
@@ -101,7 +101,7 @@ def test_settings_are_set_on_the_command_line_and_refused_there(tmp_path: Path) 
 def test_a_plan_for_the_other_system_keeps_the_settings_that_both_have(system: str, tmp_path: Path) -> None:
     other = {"onethrone": "zookeeper", "zookeeper": "onethrone"}[system]
     settings = {"onethrone": ZooKeeperSettings(tick_ms=200), "zookeeper": ReleaseSettings(tick_ms=200)}
-    plan = systems.given(Plan(system=other, system_settings=settings[other], hosts=HostsPlan(lab=3)), system)
+    plan = systems.given(Plan(system=other, system_settings=settings[other], hosts=HostsPlan(simulated=3)), system)
     assert plan.system_settings == settings[system]
     (tmp_path / "plan.toml").write_text(plan.to_toml())
     assert load(tmp_path / "plan.toml").system_settings == settings[system]

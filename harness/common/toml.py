@@ -1,0 +1,357 @@
+"""Decodes TOML files that people write into msgspec Structs, with errors that they can act on.
+
+The rules:
+
+1.  All mistakes are reported at once, one per line, each with its file, line, table and key.  A key that cannot be
+    decoded keeps its default, so that the rest can be checked too.
+2.  A key that ends in `_s` takes seconds, or a duration such as "10m" (`harness.common.durations`).
+3.  A Struct lists the former names of its keys in a class variable, `RENAMED = {"old": "new"}`.  An old key is an error
+    that names the new one.  A file that an earlier version saved goes through `upgrade` first.
+
+Example: `decode({"names": "n1"}, HostsPlan, problems, "hosts")` returns `HostsPlan()`, and `problems` holds
+"[hosts] names: needs a list of strings, not the string 'n1'".
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+import tomllib
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import lru_cache
+from pathlib import Path
+from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import durations, files
+
+Table = TypeVar("Table", bound=msgspec.Struct)
+Document = dict[str, Any]
+"""A table as tomllib returns it."""
+KeyPath = tuple[str, ...]
+"""The names of the tables, outermost first, and then the key."""
+
+LISTED_MAX = 24
+"""Maximum number of alternatives that an error lists."""
+DOTS_MAX = 1000
+"""Maximum number of dots in a line: the time to parse a dotted key grows with the square of its parts."""
+SHOWN_MAX = 40
+"""Maximum number of characters of a wrong value that an error repeats."""
+
+
+class Problem(NamedTuple):
+    """What is wrong with a key.  An empty `table` is the top level; an empty `key` is the whole table."""
+
+    table: str
+    key: str
+    message: str
+    within: str = ""
+    """The element of an array of tables that has this problem, such as "targets 2"."""
+
+    @property
+    def key_path(self) -> KeyPath:
+        return tuple(name for name in (self.within, *self.table.split("."), self.key) if name)
+
+    def __str__(self) -> str:
+        tables = [f"[{table}]" for table in (self.within, self.table) if table]
+        return " ".join([*tables, *([f"{self.key}:"] if self.key else []), self.message])
+
+
+def read(path: Path, remedy: str = "", *, noun: str = "plan") -> Document:
+    """Parse a file.  Errors call it a `noun`, and add the `remedy` if it is missing.  Raises UsageError."""
+    try:
+        text = files.read(path, files.PLAN_BYTES_MAX).decode()
+        long_lines = [number for number, line in enumerate(text.split("\n"), 1) if line.count(".") > DOTS_MAX]
+        if not long_lines:
+            return tomllib.loads(text)
+        reason = f"line {long_lines[0]} has more than {DOTS_MAX} dots"
+    except FileNotFoundError:
+        raise UsageError(f"{path}: there is no such {noun}", remedy=remedy) from None
+    except OSError as error:
+        reason = str(error.strerror)
+    except UnicodeDecodeError:
+        reason = "it is not text in UTF-8"
+    except tomllib.TOMLDecodeError as error:
+        position = re.search(r"\((at .*)\)$", str(error))
+        duplicate = str(error).startswith(("Cannot overwrite", "Cannot declare"))
+        reason = "the same key or table appears twice" if duplicate else "it is not TOML"
+        reason += f", {position[1]}" if position else ""
+    except RecursionError:
+        reason = "its brackets are nested too deep"
+    except ValueError:  # a number with thousands of digits, or a date that no calendar has
+        reason = "a number or a date in it is out of range"
+    raise UsageError(f"{path}: cannot be read as a {noun}: {reason}")
+
+
+def refuse(path: Path | str, problems: Sequence[Problem]) -> None:
+    """Raise UsageError if there are problems: one per line, in the order of the file.  A `path` of "" names none."""
+    if problems:
+        text = _text(path) if isinstance(path, Path) else ""
+        lines = {problem: line_of(text, problem.key_path) for problem in problems}
+        order = sorted(lines, key=lambda problem: lines[problem] or len(text))
+        raise UsageError("\n".join(f"{_location(path, lines[problem])}{problem}" for problem in order))
+
+
+def _text(path: Path) -> str:
+    try:
+        return files.read(path, files.PLAN_BYTES_MAX).decode(errors="replace")
+    except OSError:
+        return ""
+
+
+def _location(path: Path | str, line: int | None) -> str:
+    return f"{path}{f':{line}' if line else ''}: " if path else ""
+
+
+# ---- decoding --------------------------------------------------------------------------------------------------------
+
+TableDecoder = Callable[[Document, Any, list[Problem], str], Any]
+"""A function like `decode`."""
+
+
+@lru_cache(maxsize=256)
+def hints_of(kind: type[msgspec.Struct], *, ranges: bool = False) -> Mapping[str, Any]:
+    """The type of each key of a table.  Cached, because Python compiles the annotations at every call."""
+    hints = get_type_hints(kind, include_extras=ranges)
+    return {key: hints[key] for key in kind.__struct_fields__}
+
+
+def renamed_keys(kind: type[msgspec.Struct]) -> Mapping[str, str]:
+    """The new name of each key that the table once had."""
+    return getattr(kind, "RENAMED", {})
+
+
+def decode(document: Document, kind: type[Table], problems: list[Problem], at: str = "") -> Table:
+    """Decode the table named `at` as a `kind`, with the tables in it.  Each bad key adds to `problems`."""
+    return kind(**decode_fields(document, hints_of(kind), problems, at, renamed_keys(kind)))
+
+
+def decode_fields(
+    document: Document,
+    hints: Mapping[str, Any],
+    problems: list[Problem],
+    at: str,
+    renamed: Mapping[str, str],
+    decode_table: TableDecoder = decode,
+) -> dict[str, Any]:
+    """The values of those keys that have the type in `hints`.  `decode_table` decodes nested tables."""
+    fields: dict[str, Any] = {}
+    for key, value in document.items():
+        hint, name = hints.get(key), f"{at}.{key}" if at else key
+        if key not in hints:
+            problems.append(Problem(at, key, _unknown_key(key, hints, renamed)))
+        elif _is_table(without_none(hint)) and isinstance(value, dict):
+            fields[key] = decode_table(value, without_none(hint), problems, name)
+        elif (element := _array_element(hint, value)) is not None:
+            fields[key] = tuple(decode_table(item, element, problems, f"{name} {n}") for n, item in enumerate(value, 1))
+        else:
+            try:
+                fields[key] = _convert(key, value, hint)
+            except ValueError as error:
+                problems.append(Problem(at, key, str(error)))
+    return fields
+
+
+def upgrade(document: Document, kind: type[msgspec.Struct]) -> Document:
+    """A document that an earlier version saved, with the current names of its keys."""
+    hints, upgraded = hints_of(kind), {}
+    for old_key, value in document.items():
+        key = renamed_keys(kind).get(old_key, old_key)
+        hint = without_none(hints.get(key))
+        if _is_table(hint) and isinstance(value, dict):
+            upgraded[key] = upgrade(value, hint)
+        elif (element := _array_element(hint, value)) is not None:
+            upgraded[key] = [upgrade(item, element) for item in value]  # type: ignore[assignment]
+        else:
+            upgraded[key] = value
+    return upgraded
+
+
+def _convert(key: str, value: Any, hint: Any) -> Any:
+    """Raises ValueError."""
+    if key.endswith("_s") and isinstance(value, str):
+        seconds = durations.seconds(value)
+        if seconds is None:
+            raise ValueError(f"needs seconds, or a length of time as in {durations.EXAMPLES}, not {value!r}")
+        return seconds
+    if _is_huge(value):
+        raise ValueError("a number of over 100 digits is out of range")
+    try:
+        return msgspec.convert(value, hint)
+    except (msgspec.ValidationError, UnicodeEncodeError):
+        raise ValueError(f"needs {_describe_type(without_none(hint))}, not {describe_value(value)}") from None
+
+
+def _is_huge(value: Any) -> bool:
+    """Whether it holds a whole number so large that arithmetic with floats may fail before its range is checked."""
+    if isinstance(value, dict | list):
+        return any(map(_is_huge, value.values() if isinstance(value, dict) else value))
+    return isinstance(value, int) and abs(value) >= 10**100
+
+
+def without_none(hint: Any) -> Any:
+    """The type of an optional key when it is given: `int` for `int | None`."""
+    members = get_args(hint)
+    return members[0] if members[1:] == (type(None),) else hint
+
+
+def _is_table(hint: Any) -> bool:
+    return isinstance(hint, type) and issubclass(hint, msgspec.Struct)
+
+
+def _array_element(hint: Any, value: Any) -> type[msgspec.Struct] | None:
+    """The type of the elements, if both the hint and the value are an array of tables."""
+    element = next(iter(get_args(hint)), None)
+    is_array = isinstance(value, list) and all(isinstance(item, dict) for item in value)
+    return element if is_array and get_origin(hint) is tuple and _is_table(element) else None
+
+
+# ---- ranges ----------------------------------------------------------------------------------------------------------
+
+
+def out_of_range(table: msgspec.Struct, at: str = "") -> list[Problem]:
+    """Every number of a table, and of the tables in it, that is outside the range of its type (`msgspec.Meta`)."""
+    problems = []
+    for key, hint in hints_of(type(table), ranges=True).items():
+        value = getattr(table, key)
+        if isinstance(value, msgspec.Struct) and hint is type(value):
+            problems += out_of_range(value, f"{at}.{key}" if at else key)
+        elif value is not None:
+            problems += [Problem(at, key, message) for message in _range_errors(value, without_none(hint))]
+    return problems
+
+
+def _range_errors(value: Any, hint: Any) -> Iterator[str]:
+    if get_origin(hint) is Annotated:
+        ranges = [part for part in get_args(hint)[1:] if isinstance(part, msgspec.Meta)]
+        yield from (f"{_range(meta)}, not {value:g}" for meta in ranges if not _within(value, meta))
+    elif isinstance(value, tuple) and get_origin(hint) is tuple:
+        for part in value:
+            yield from _range_errors(part, get_args(hint)[0])
+    elif isinstance(value, dict) and get_origin(hint) is dict:
+        for part in value.values():
+            yield from _range_errors(part, get_args(hint)[1])
+
+
+def _within(value: float, meta: msgspec.Meta) -> bool:
+    """Not a number (nan) is within nothing."""
+    return (
+        (meta.gt is None or value > meta.gt)
+        and (meta.ge is None or value >= meta.ge)
+        and (meta.le is None or value <= meta.le)
+    )
+
+
+def _range(meta: msgspec.Meta) -> str:
+    if meta.gt is not None:
+        return f"above {meta.gt}, at most {meta.le:.0f}"
+    return f"from {meta.ge} to {meta.le:.0f}" if meta.le is not None else f"{meta.ge} or more"
+
+
+# ---- error messages --------------------------------------------------------------------------------------------------
+
+_SINGULAR = {int: "a whole number", float: "a number", str: "a string", bool: "true or false"}
+_PLURAL = {int: "whole numbers", float: "numbers", str: "strings", bool: "values true or false"}
+
+
+def _unknown_key(key: str, hints: Mapping[str, Any], renamed: Mapping[str, str]) -> str:
+    if key in renamed:
+        return f"this key is now called {renamed[key]}"
+    tables = [name for name, hint in hints.items() if _is_table(hint) and key in hint.__struct_fields__]
+    if tables:
+        return f"there is no such key; it belongs in {' or '.join(f'{name} = {{ {key} = ... }}' for name in tables)}"
+    return f"there is no such key{did_you_mean(key, hints)}"
+
+
+def _describe_type(hint: Any) -> str:
+    if get_origin(hint) is tuple:
+        return f"a list of {_describe_elements(get_args(hint)[0])}"
+    if get_origin(hint) is dict:
+        return f"a table of {_describe_elements(get_args(hint)[1])}"
+    if get_origin(hint) is Literal:
+        return " or ".join(map(repr, get_args(hint)))
+    return "a table" if _is_table(hint) else _SINGULAR.get(hint, f"a value of the type {_type_name(hint)}")
+
+
+def _describe_elements(hint: Any) -> str:
+    if get_origin(hint) is tuple:
+        return f"lists of {_describe_elements(get_args(hint)[0])}"
+    if get_origin(hint) is Literal:
+        return f"the strings {_describe_type(hint)}"
+    return "tables" if _is_table(hint) else _PLURAL.get(hint, f"values of the type {_type_name(hint)}")
+
+
+def _type_name(hint: Any) -> str:
+    """A type that only a plug-in's settings have, such as `int | str`."""
+    return hint.__name__ if isinstance(hint, type) else str(hint).replace("typing.", "")
+
+
+def describe_value(value: Any) -> str:
+    """A value as an error names it: "the string 'five'"."""
+    shown = repr(value) if len(repr(value)) <= SHOWN_MAX else f"{repr(value)[:SHOWN_MAX]}..."
+    if isinstance(value, str):
+        return f"the string {shown}"
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, dict):
+        pairs = ", ".join(f"{key} = {part!r}" for key, part in value.items())
+        return f"{{{pairs}}}" if 0 < len(pairs) <= SHOWN_MAX else "a table"
+    return f"the list {shown}" if isinstance(value, list) else shown
+
+
+def did_you_mean(word: str, choices: Collection[str]) -> str:
+    """The closest of the choices, or else the first of them, as the end of a sentence that refuses `word`."""
+    close = difflib.get_close_matches(word, list(choices), n=1)
+    more = f", and {len(choices) - LISTED_MAX} more" if len(choices) > LISTED_MAX else ""
+    return f" (did you mean {close[0]}?)" if close else f" (there are: {', '.join(list(choices)[:LISTED_MAX])}{more})"
+
+
+# ---- line numbers, which tomllib does not report ---------------------------------------------------------------------
+
+_HEADER = re.compile(r"\s*(\[\[|\[)\s*([^\[\]]+?)\s*\]")
+_KEY = re.compile(r"""\s*((?:[\w-]+|"[^"]*"|'[^']*')(?:\s*\.\s*(?:[\w-]+|"[^"]*"|'[^']*'))*)\s*=\s*(.*)""")
+_QUOTES = ('"""', "'''")
+
+
+def line_of(text: str, key_path: KeyPath) -> int | None:
+    """The line of a key or a table, counted from 1; None if it is not there.  The second `[[targets]]` is "targets 2".
+
+    >>> line_of('seed = 1\\n[time]\\nlimit_s = -3\\n', ("time", "limit_s"))
+    3
+    """
+    lines: dict[KeyPath, int] = {}
+    for path, line in _key_lines(text):
+        lines.setdefault(path, line)
+    while key_path:
+        if key_path in lines:
+            return lines[key_path]
+        key_path = key_path[:-1]  # a key in an inline table, or one that is missing from its table
+    return None
+
+
+def _key_lines(text: str) -> Iterator[tuple[KeyPath, int]]:
+    table: KeyPath = ()
+    counts: dict[str, int] = {}
+    quote = ""
+    for number, line in enumerate(text.splitlines(), 1):
+        if quote:
+            quote = "" if quote in line else quote
+            continue
+        header, key = _HEADER.match(line), _KEY.match(line)
+        if header is not None:
+            names = _split(header[2])
+            if header[1] == "[[":
+                counts[names[0]] = counts.get(names[0], 0) + 1
+            if names[0] in counts:
+                names = (f"{names[0]} {counts[names[0]]}", *names[1:])
+            table = names
+            yield table, number
+        elif key is not None:
+            yield (*table, *_split(key[1])), number
+            quote = next((q for q in _QUOTES if key[2].count(q) == 1), "")
+
+
+def _split(dotted: str) -> KeyPath:
+    return tuple(name.strip().strip("\"'") for name in dotted.split("."))

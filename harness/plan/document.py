@@ -1,0 +1,168 @@
+"""The TOML document of a plan, a run's or a campaign's: `harness.common.toml`, plus the system under test.
+
+A table with the fields `system` and `system_settings` names a system.  In TOML that is a key, `system = "NAME"`, or a
+table `[system.NAME]` with the system's settings.  NAME is in the notation of `harness.systems.notation`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import tomli_w
+
+from onethrone.harness import UsageError
+from onethrone.harness.common import origin, toml
+from onethrone.harness.common.toml import Document, Problem, Table
+from onethrone.harness.systems import notation, registry
+
+SYSTEM, SETTINGS, ENSEMBLE = "system", "system_settings", "ensemble"
+TARGETS = "settings"
+"""The array of tables in a campaign's plan, each of which names a system."""
+
+_ENSEMBLE_KEYS = ("observers", "groups", "weights", "bug")
+
+
+def read(path: Path, kind: type[msgspec.Struct], remedy: str = "", *, saved: bool = False) -> Document:
+    """Parse the plan of a `kind`; `remedy` says what to do if there is no such file.  Raises UsageError.
+
+    A plan that we `saved`, or that lies in a run's folder, may be an earlier version's, and is upgraded.
+    """
+    document = toml.read(path, remedy)
+    if saved or origin.in_run(path):
+        _upgrade_lab(document, simulated=os.path.exists(path.parent / "simulated.json"))
+        document = toml.upgrade(document, kind)
+        for table in system_tables(document):
+            _upgrade_settings(table)
+    return with_absolute_paths(document, path.parent)
+
+
+def system_tables(document: Document) -> list[Document]:
+    """The tables that may name a system: the top level, and each target of a campaign."""
+    targets = document.get(TARGETS)
+    return [document, *(table for table in (targets if isinstance(targets, list) else ()) if isinstance(table, dict))]
+
+
+def with_absolute_paths(document: Document, folder: Path) -> Document:
+    """Make the paths of TOML systems absolute; they are relative to `folder`."""
+    for table in system_tables(document):
+        name = table.get(SYSTEM)
+        if isinstance(name, str) and name.endswith(notation.FILE):
+            is_file = notation.is_file(name) or os.path.isfile(folder / name)
+            table[SYSTEM] = registry.absolute(name, folder) if is_file else name
+    return document
+
+
+def _upgrade_lab(document: Document, *, simulated: bool) -> None:
+    """Before 0.3, `[hosts] lab = 5` stood for a lab, or for the servers of a simulated run."""
+    hosts = document.get("hosts")
+    if isinstance(hosts, dict) and (count := hosts.pop("lab", 0)):
+        hosts |= {"simulated": count} if simulated else {"make": f"lab:{count}"}
+
+
+def _upgrade_settings(table: Document) -> None:
+    """Version 0.1 saved the system's settings in `[ensemble]`."""
+    ensemble, name = table.get(ENSEMBLE), table.get(SYSTEM, registry.DEFAULT)
+    if isinstance(ensemble, dict) and isinstance(name, str):
+        settings = {key: ensemble.pop(key) for key in list(ensemble) if key not in _ENSEMBLE_KEYS}
+        if settings:
+            table[SYSTEM] = {name: settings}
+
+
+def decode(
+    document: Document, kind: type[Table], problems: list[Problem], at: str = "", *, as_data: bool = False
+) -> Table:
+    """Like `toml.decode`, for a plan.
+
+    With `as_data`, a system that is not installed is neither imported nor read: it keeps its name, and has no settings.
+    """
+    hints = {key: hint for key, hint in toml.hints_of(kind).items() if key != SETTINGS}
+    names_system = SETTINGS in kind.__struct_fields__
+    others = {key: value for key, value in document.items() if key != SYSTEM or not names_system}
+    misplaced: list[Problem] = []
+    fields = toml.decode_fields(others, hints, misplaced, at, toml.renamed_keys(kind), partial(decode, as_data=as_data))
+    if names_system:
+        fields |= _system_fields(document, fields, hints, problems, at, as_data)
+        misplaced = [_point_to_settings(problem, fields, at) for problem in misplaced]
+    problems += misplaced
+    return kind(**fields)
+
+
+def _system_fields(
+    document: Document,
+    fields: dict[str, Any],
+    hints: Mapping[str, Any],
+    problems: list[Problem],
+    at: str,
+    as_data: bool,
+) -> dict[str, Any]:
+    """The fields that the key `system` sets: the system, its settings, and the systems of single hosts."""
+    system: dict[str, Any] = {}
+    try:
+        name, table, by_host = _parse_system(document.get(SYSTEM, registry.DEFAULT))
+        if by_host and "systems" in hints:  # a campaign's target has this key itself, and a run has it in [hosts]
+            system["systems"] = by_host | fields.get("systems", {})
+        elif by_host:
+            hosts = fields.get("hosts", hints["hosts"]())
+            system["hosts"] = msgspec.structs.replace(hosts, systems=by_host | hosts.systems)
+        if as_data and name not in registry.names():
+            return system | {SYSTEM: name}
+        settings_type = registry.load(name).Settings
+    except UsageError as error:
+        problems.append(Problem(at, SYSTEM, str(error)))
+        return system
+    settings = toml.decode(table, settings_type, problems, _dotted(at, SYSTEM, name))
+    return system | {SYSTEM: name, SETTINGS: None if settings == settings_type() else settings}
+
+
+def _parse_system(value: Any) -> tuple[str, Document, dict[str, str]]:
+    """The system's name, its settings with its release, and the systems of single hosts.  Raises UsageError."""
+    text, table = next(iter(value.items())) if isinstance(value, dict) and len(value) == 1 else (value, {})
+    if not (isinstance(text, str) and isinstance(table, dict)):
+        raise UsageError(f'name one system, as in {SYSTEM} = "{registry.DEFAULT}" or [{SYSTEM}.{registry.DEFAULT}]')
+    default, by_host = notation.parse_ensemble(text)
+    name, version, settings = default or notation.SystemSpec(registry.DEFAULT)
+    if version and name in registry.names():
+        registry.of_release(None, name, version)
+    inline = notation.settings_table(settings) | ({"version": version} if version else {})
+    if duplicates := sorted(inline.keys() & table.keys()):
+        raise UsageError(f"{duplicates[0]} is given twice, in {text!r} and in its table; leave one out")
+    return name, table | inline, by_host
+
+
+def _point_to_settings(problem: Problem, fields: Mapping[str, Any], at: str) -> Problem:
+    """The problem, or a better message if it is a setting of the system that stands in `[ensemble]`."""
+    name = fields.get(SYSTEM)
+    if problem.table != _dotted(at, ENSEMBLE) or name not in registry.names():
+        return problem
+    if problem.key not in registry.load(name).Settings.__struct_fields__:
+        return problem
+    return problem._replace(message=f"this key now belongs in [{_dotted(at.partition(' ')[0], SYSTEM, name)}]")
+
+
+def _dotted(*names: str) -> str:
+    return ".".join(filter(None, names))
+
+
+def dumps(plan: msgspec.Struct) -> str:
+    """The plan as TOML, with every key that has a value, including the system's settings."""
+    return tomli_w.dumps(_to_document(plan))
+
+
+def _to_document(value: Any) -> Any:
+    if isinstance(value, tuple | list):
+        return [_to_document(item) for item in value]
+    if isinstance(value, dict):
+        return {key: _to_document(item) for key, item in value.items()}
+    if not isinstance(value, msgspec.Struct):
+        return value
+    fields = msgspec.structs.asdict(value)
+    if SETTINGS in fields:
+        name = fields[SYSTEM]
+        settings = _to_document(fields.pop(SETTINGS) or registry.load(name).Settings())
+        fields[SYSTEM] = {name: settings} if settings else name
+    return {key: _to_document(item) for key, item in fields.items() if item is not None}
