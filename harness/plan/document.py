@@ -127,7 +127,7 @@ def _parse_system(value: Any) -> tuple[str, Document, dict[str, str]]:
     default, by_host = notation.parse_ensemble(text)
     name, version, settings = default or notation.SystemSpec(registry.DEFAULT)
     if version and name in registry.names():
-        registry.of_release(None, name, version)
+        registry.with_version(None, name, version)
     inline = notation.settings_table(settings) | ({"version": version} if version else {})
     if duplicates := sorted(inline.keys() & table.keys()):
         raise UsageError(f"{duplicates[0]} is given twice, in {text!r} and in its table; leave one out")
