@@ -10,7 +10,7 @@ calls `answered`, and does what that returns.  So a fault goes
     fail       no host did it, so it did not happen
     info       some hosts did it, or nobody knows; whatever was done of it is undone at once
 
-and in the same way when it is over.  The conductor has no threads, no clock and does no I/O.  `harness.runs.conductor`
+and in the same way when it is over.  The conductor has no threads, no clock and does no I/O.  `harness.runs.nemesis_driver`
 drives it on hosts, `harness.simulator.nemesis` in a simulated world, and both write the same history.  The rules:
 
 1.  Nothing is sent that is not in the history.

@@ -37,7 +37,7 @@ from onethrone.harness.campaign.journal import SEEDS, Job, spec_in
 from onethrone.harness.campaign.outcome import CountedOutcome, Trouble, failure_of
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan, simulated
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.results.extras import optional
+from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search
 from onethrone.harness.simulator.knobs import draw_knobs
@@ -194,7 +194,7 @@ class _Batch:
             found.unknowns.append(Trouble(core or run.verdict.summary, run.seed, kept))
         if not job.bug:
             found.longest = run.verdict.longest
-            with optional(f"the coverage of seed {run.seed} cannot be counted"):
+            with warn_on_error(f"the coverage of seed {run.seed} cannot be counted"):
                 found.coverage = covered(run.ops, job, run.seed)
             if short:
                 found.coverage.elections, found.coverage.slowest = {}, []

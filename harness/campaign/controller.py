@@ -464,7 +464,7 @@ class Controller:
             self._signals += 1
             os.write(2, b"onethrone: ending what is under way; --resume goes on\n")
 
-        with signals.handled(signals.ENDING, stop):
+        with signals.handled(signals.TERMINATING, stop):
             yield
 
 

@@ -235,4 +235,4 @@ def _save(total: Sum, campaign: Path) -> None:
     path = campaign / SUM
     if not path.parent.is_symlink():  # the night may be anybody's
         path.parent.mkdir(exist_ok=True)
-        files.put(path, msgspec.json.encode(total))
+        files.write_atomically(path, msgspec.json.encode(total))

@@ -15,7 +15,7 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.common import files
-from onethrone.harness.results.explained import Explained
+from onethrone.harness.results.explanation import Explanation
 
 KINDS = ("replay", "shrink")
 SAID_BYTES_MAX = 4 << 20
@@ -58,7 +58,7 @@ def said(job: Job, campaign: Path, code: int, why: str, folder: Path) -> dict[st
 def _why(found: dict[str, Any]) -> list[str]:
     """When the failure became inevitable, and how the nearest passing run differs; empty where nobody could say."""
     try:
-        return msgspec.convert(found.get("explained"), Explained).in_words()
+        return msgspec.convert(found.get("explained"), Explanation).in_words()
     except msgspec.ValidationError:
         return []
 

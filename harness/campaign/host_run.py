@@ -19,7 +19,7 @@ from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.common.exit_codes import HOSTS_FAILED
 from onethrone.harness.results import verdict_file
-from onethrone.harness.results.extras import optional
+from onethrone.harness.results.best_effort import warn_on_error
 
 THINNED = ("results.json", "plan.toml", "schedule.json", "history.jsonl.gz")
 """What is left of a passing run on hosts."""
@@ -90,18 +90,18 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, found: CountedOutcome) ->
     """Adds the coverage, writes a missing report, and makes a passing run small.  None of it can cost the verdict."""
     from onethrone.harness.report.page import report_run, system_and_version
 
-    with optional(f"{run}: its coverage cannot be counted"):
+    with warn_on_error(f"{run}: its coverage cannot be counted"):
         found.system = system_and_version(run)
         if not job.bug:
             found.coverage = coverage.read_history(run)
             for stretch in found.coverage.slowest:
                 stretch.run = found.folder
     if not (run / "report.html").exists():
-        with optional(f"{run}: the verdict cannot be written"):
+        with warn_on_error(f"{run}: the verdict cannot be written"):
             verdict_file.write(verdict, run / "results.json")
         report_run(run, verdict)
     if found.valid and not job.bug and not found.complaints:
-        with optional(f"{run}: it cannot be made small"):
+        with warn_on_error(f"{run}: it cannot be made small"):
             thin(run)
 
 

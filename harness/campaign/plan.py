@@ -38,7 +38,7 @@ from onethrone.harness.hosts.root import STATE_DIRECTORY
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import checks, document, trust
 from onethrone.harness.plan.file import independent
-from onethrone.harness.plan.hosts import on_hosts, wrong_addresses
+from onethrone.harness.plan.hosts import address_problems, on_hosts
 from onethrone.harness.plan.schema import (
     DAY_S,
     BoundsPlan,
@@ -478,7 +478,7 @@ def _wrong_places(plan: CampaignPlan) -> list[Problem]:
     problems += [
         Problem("hosts", "never", f"{name} is not one of the hosts") for name in plan.hosts.never if name not in seen
     ]
-    problems += wrong_addresses(plan.hosts.network, plan.hosts.addresses, seen)
+    problems += address_problems(plan.hosts.network, plan.hosts.addresses, seen)
     if not plan.hosts.ensembles and not plan.simulator.processes:
         problems.append(Problem("hosts", "ensembles and [simulator] processes", "there is no place to run anything"))
     if plan.simulator.processes and not any(SIMULATOR in setting.on for setting in plan.settings):

@@ -44,9 +44,11 @@ def write(campaign: Path) -> None:
     plan = read_plan(campaign / PLAN)
     found = figures.read(campaign)
     view = build(campaign, plan, found)
-    files.put(campaign / "report.html", render(view).encode("utf-8", errors="replace"))
-    files.put(campaign / "summary.json", msgspec.json.format(msgspec.json.encode(summary(view)), indent=1) + b"\n")
-    files.put(campaign / "junit.xml", junit.junit(found, plan))
+    files.write_atomically(campaign / "report.html", render(view).encode("utf-8", errors="replace"))
+    files.write_atomically(
+        campaign / "summary.json", msgspec.json.format(msgspec.json.encode(summary(view)), indent=1) + b"\n"
+    )
+    files.write_atomically(campaign / "junit.xml", junit.junit(found, plan))
 
 
 # ---- the view --------------------------------------------------------------------------------------------------------
@@ -236,9 +238,9 @@ def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.CoverageStretch
         settings = simulated(plan, plan.setting(stretch.setting), stretch.servers)
         schedule, settings = drawn_for(stretch.seed, stretch.servers, settings, knobs)
         folder.mkdir(parents=True, exist_ok=True)
-        files.put(folder / "schedule.json", schedule.to_json().encode())
+        files.write_atomically(folder / "schedule.json", schedule.to_json().encode())
         inputs = Inputs(stretch.seed, stretch.servers, "", settings, knobs)
-        files.put(folder / INPUTS, msgspec.json.encode(inputs) + b"\n")
+        files.write_atomically(folder / INPUTS, msgspec.json.encode(inputs) + b"\n")
     return rerun_command(folder)
 
 

@@ -24,7 +24,7 @@ class RunWatch:
         self._tail = b""
         deadlines, time = plan.deadlines, plan.time
         phase = b'"f":"phase","value":{"phase":"%s"'
-        if plan.hosts.max_down is not None:  # faults wait for servers to rejoin: see `harness.runs.conductor`
+        if plan.hosts.max_down is not None:  # faults wait for servers to rejoin: see `harness.runs.nemesis_driver`
             length_s += length_s + time.start_s
         self._steps = [
             (b"", 2 * time.start_s + deadlines.slack_s, "starting the servers, and electing a first leader,"),

@@ -119,11 +119,11 @@ def bisect(
         if max_down or never:  # they also hold when it is resumed again
             plan = _limited(plan, max_down, never)
             _save_plan(plan, found, place, sealed=not trusted)
-        made = folders.resumed(place)
+        made = folders.reopen(place)
     else:
         if run is None or versions is None:
             raise UsageError("give a failed run and --versions, or --resume", remedy="See `onethrone bisect --help`.")
-        plan, found = _asked(folders.meant(run), versions, install, promise, system, hosts, trusted)
+        plan, found = _asked(folders.resolve(run), versions, install, promise, system, hosts, trusted)
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
         found.asked = runs or RUNS
         plan = _limited(plan, max_down, never)
@@ -158,7 +158,7 @@ def _asked(
     from onethrone.harness.experiments.bisect.bisection import Bisection, TriedRelease
     from onethrone.harness.experiments.bisect.installer import PLACEHOLDER, Installer
     from onethrone.harness.experiments.bisect.trials import of_release
-    from onethrone.harness.runs.scheduling import given_schedule
+    from onethrone.harness.runs.scheduling import load_schedule
     from onethrone.harness.simulator.source_run import broken_in
 
     file = schedule_file(run)
@@ -175,7 +175,7 @@ def _asked(
     (promise, *_) = current_names([promise or broken[0]])
     if promise not in SAFETY + LIVENESS:
         raise UsageError(f"there is no {promise!r}{did_you_mean(promise, SAFETY + LIVENESS)}", where="--promise")
-    given_schedule(plan)
+    load_schedule(plan)
     if not install:
         for name in (names[0], names[-1]):
             of_release(plan, name)
@@ -196,10 +196,10 @@ def _asked(
 
 def _limited(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
     """The plan with the limits of the options.  Raises UsageError if its schedule exceeds them."""
-    from onethrone.harness.runs.scheduling import given_schedule
+    from onethrone.harness.runs.scheduling import load_schedule
 
     plan = checks.check(plan.limited(max_down, never), "")
-    given_schedule(plan)
+    load_schedule(plan)
     return plan
 
 
@@ -225,14 +225,14 @@ def _versions(words: str, system: System, install: str | None) -> list[str]:
     raise UsageError(f"{system.profile().name} has no releases on PyPI: give --install, or another --system")
 
 
-def _brought(found: Bisection) -> list[trust.Brought]:
+def _brought(found: Bisection) -> list[trust.UnsafeValue]:
     """What bisect.json brings beside the plan: the command that installs a version, and all that goes into it."""
     if found.installer is None:
         return []
     return [
-        trust.Brought("install", found.installer.command),
-        trust.Brought("install.directory", found.installer.directory),
-        trust.Brought("install.versions", ", ".join(release.version for release in found.releases)),
+        trust.UnsafeValue("install", found.installer.command),
+        trust.UnsafeValue("install.directory", found.installer.directory),
+        trust.UnsafeValue("install.versions", ", ".join(release.version for release in found.releases)),
     ]
 
 

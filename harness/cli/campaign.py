@@ -145,7 +145,7 @@ def _carry_out(
     from onethrone.harness.results import folder as folders
 
     say = _Lines(quiet).say
-    made = folders.resumed(folder)
+    made = folders.reopen(folder)
     session = Controller(folder, plan, length_s, say)
     say(f"this campaign is kept in {folder}, and its report in {folder / 'report.html'}")
     if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts

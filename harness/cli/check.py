@@ -20,8 +20,8 @@ from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.common import exit_codes
 from onethrone.harness.results import verdict_file
-from onethrone.harness.results.extras import optional
-from onethrone.harness.results.folder import is_campaign, meant
+from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.results.folder import is_campaign, resolve
 
 VIOLATIONS_SHOWN = 10
 
@@ -39,7 +39,7 @@ def command(path: Path, as_json: bool) -> None:
     if is_campaign(path):
         from onethrone.harness.cli.campaign import check_campaign
 
-        sys.exit(check_campaign(meant(path), as_json))
+        sys.exit(check_campaign(resolve(path), as_json))
     try:
         verdict = check(path)
     except HistoryError as error:
@@ -48,7 +48,7 @@ def command(path: Path, as_json: bool) -> None:
             click.echo(json.dumps({"error": str(error)}))
         sys.exit(exit_codes.WRONG_INPUT)
     text = verdict_file.text(verdict) if as_json else f"{verdict.summary}\n"
-    with optional(f"{path}: the verdict's details cannot be shown"):
+    with warn_on_error(f"{path}: the verdict's details cannot be shown"):
         text = text if as_json else render(verdict)
     click.echo(text, nl=False)
     sys.exit(exit_codes.of(verdict.valid))

@@ -30,7 +30,7 @@ from onethrone.harness.explore.retelling import NAME, Retelling, keep
 from onethrone.harness.explore.search import Exploration, Place
 from onethrone.harness.explore.waiting import CONVERGENCE_MS, NEVER_MS
 from onethrone.harness.results import folder as folders
-from onethrone.harness.results.extras import report_in
+from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.simulator.sweep import ClusterGone
 from onethrone.node import bugs
 from onethrone.node.protocol.server import Server
@@ -111,7 +111,7 @@ def explore(
 
     Exit codes: 0 complete, no promise broken; 1 a promise was broken; 2 stopped before it was complete.
     """
-    folders.check_place(results)
+    folders.check_writable(results)
     if resume is not None:
         for name in (*ExplorationBounds._fields, "bug"):
             if _is_given(ctx, name):
@@ -130,7 +130,7 @@ def explore(
     except (workers.ShardLost, ClusterGone) as error:
         raise HarnessError(f"the exploration cannot begin: {error}") from None
     watch = _ExplorationWatch(exploration, reorderings, until, memory_max, quiet)
-    with contextlib.closing(exploration), signals.handled(signals.ENDING, watch.interrupted):
+    with contextlib.closing(exploration), signals.handled(signals.TERMINATING, watch.interrupted):
         watch.run()
         result = _result(exploration, watch, results, resume)
     if "resume" in result:  # the file has the bounds of the ensemble, and nothing else

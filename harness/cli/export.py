@@ -147,7 +147,7 @@ def _destination(out: Path | None) -> Iterator[IO[bytes]]:
         with out.open("wb") as file:
             yield file
         return
-    temporary = files.unfinished(out)
+    temporary = files.temporary_path(out)
     try:
         with temporary.open("wb") as file:
             yield file

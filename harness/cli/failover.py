@@ -111,7 +111,7 @@ def failover(
 
     before = None
     if baseline is not None:
-        file = folders.meant(baseline)  # `latest` leads to this measurement as soon as it begins
+        file = folders.resolve(baseline)  # `latest` leads to this measurement as soon as it begins
         before = Baseline(figures.load(file, "--baseline"), str(file))
     if resume:
         if given := [name for name in _OF_THE_BEGINNING if ctx.get_parameter_source(name) is _GIVEN]:
@@ -131,7 +131,7 @@ def failover(
             Target(name, made.replace(hosts=consent.with_consent(made.hosts, own_hosts))) for name, made in plan.targets
         )
     )
-    made = folders.resumed(place) if resume else folders.create(results.resolve(), NAME)
+    made = folders.reopen(place) if resume else folders.create(results.resolve(), NAME)
     progress = Progress(quiet=quiet)
     progress.log(f"this measurement is kept in {made.path}")
     try:

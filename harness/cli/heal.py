@@ -62,7 +62,7 @@ def heal(
         except UNREACHABLE as error:
             return {"stuck": {directory: ". ".join(filter(None, [error.message, error.remedy]))}}
 
-    found = dict(zip(spec.names, signals.on_all(undo, spec.names), strict=True))
+    found = dict(zip(spec.names, signals.thread_map(undo, spec.names), strict=True))
     if as_json:
         click.echo(json.dumps(found))
     else:

@@ -20,7 +20,7 @@ from onethrone.harness import HarnessError, HostError, UnusableHosts, UsageError
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.exit_codes import HARNESS_FAILED, VALID, WRONG_INPUT
 from onethrone.harness.common.terminal import EscapingStream, OutputLost
-from onethrone.harness.results.folder import left_by
+from onethrone.harness.results.folder import folder_of_error
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -224,7 +224,7 @@ def _failed(error: BaseException, as_json: bool) -> int:
     if isinstance(error, OSError) and error.errno == errno.ENAMETOOLONG:  # of an option, a plan or a host
         error = UsageError("the name is too long for a file", where=str(error.filename))
     code, text = _explained(error)
-    folder = left_by(error)
+    folder = folder_of_error(error)
     with contextlib.suppress(OutputLost):  # the exit code is then all that is left to say it
         if isinstance(error, click.ClickException):
             error.show()

@@ -99,12 +99,12 @@ class RunPath(click.Path):
                 where=str(path),
                 remedy=f"Its report, {path / 'report.html'}, has the commands for each failure.",
             )
-        if path.suffix != files.PACKED or not path.is_file() or (ctx and ctx.resilient_parsing):
+        if path.suffix != files.PACK_SUFFIX or not path.is_file() or (ctx and ctx.resilient_parsing):
             return path
-        from onethrone.harness.results import packed
+        from onethrone.harness.results import archive
 
-        known = packed.folder_of(path).exists()
-        folder = packed.unpack(path)
+        known = archive.folder_of(path).exists()
+        folder = archive.unpack(path)
         if not known:
             click.echo(f"onethrone: unpacked into {folder}", err=True)
         return folder

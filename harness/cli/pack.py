@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from onethrone.harness.cli.options import RunPath
-from onethrone.harness.results import packed
+from onethrone.harness.results import archive
 
 
 @click.command()
@@ -26,7 +26,7 @@ def pack(run: Path, out: Path | None) -> None:
 
     Every command that takes a run also takes this file.
     """
-    click.echo(packed.pack(run, out))
+    click.echo(archive.pack(run, out))
 
 
 @click.command()
@@ -36,4 +36,4 @@ def pack(run: Path, out: Path | None) -> None:
 )
 def unpack(file: Path, out: Path | None) -> None:
     """Unpack a run that was packed, check its files, and print the path of its folder."""
-    click.echo(packed.unpack(file, out))
+    click.echo(archive.unpack(file, out))

@@ -61,7 +61,9 @@ def report(path: Path, form: str, out: Path | None, group: str | None, as_json: 
         if group is not None and group not in verdict.groups:
             remedy = "The report lists the groups." if verdict.groups else "It has no groups: leave out --group."
             raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
-        written = write_report(path, verdict, out or report_path(path), rerun_command(folders.meant(path)), group=group)
+        written = write_report(
+            path, verdict, out or report_path(path), rerun_command(folders.resolve(path)), group=group
+        )
     except HistoryError as error:
         raise UsageError(
             str(error), remedy="The history is written by `onethrone run`; docs/history.md gives its format."
@@ -98,7 +100,7 @@ def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
 
     text = of_night(path) if folders.is_campaign(path) else run_markdown(path, check(path))
     if out is not None:
-        files.put(out, text.encode())
+        files.write_atomically(out, text.encode())
     if as_json:
         click.echo(json.dumps({"markdown": text}))
     elif out is None:

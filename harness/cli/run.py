@@ -131,9 +131,9 @@ def run(
       onethrone run --schedule results/latest --hosts lab:5 --kinds kill,pause
     """
     from onethrone.harness.common.progress import Progress
-    from onethrone.harness.runs.run import carry_out
+    from onethrone.harness.runs.run import execute
 
-    schedule = folders.meant(schedule) if schedule is not None else None  # `latest` may move while we read
+    schedule = folders.resolve(schedule) if schedule is not None else None  # `latest` may move while we read
     stance = given_trust(trusted, hosts, ssh_config, system)
     foreign = _untrusted(plan_path, schedule, hosts, stance) if dry_run else None
     if foreign and any(item.reaches_plug_in for item in foreign.brought):
@@ -174,7 +174,7 @@ def run(
     progress = Progress(quiet=quiet)
     for line in said:
         progress.log(line)
-    outcome = carry_out(plan, results, progress, keep=keep)
+    outcome = execute(plan, results, progress, keep=keep)
     click.echo(json.dumps(outcome.to_json()) if as_json else outcome.summary)
     if as_json and outcome.repair:
         click.echo(f"onethrone: {outcome.repair}", err=True)
@@ -256,7 +256,7 @@ def source_plan(
     if not hosts:
         return plan, []
     said = []
-    tested = run_op.tested_in(schedule_file(schedule).parent) if schedule and not source else None
+    tested = run_op.system_under_test(schedule_file(schedule).parent) if schedule and not source else None
     if tested is not None and tested != (plan.system, ""):
         program = f"{tested.system} with the planted bug {tested.bug}" if tested.bug else tested.system
         said.append(f"{schedule} tested {program}, but has no plan.toml: only --system and --bug say what runs now")

@@ -28,8 +28,8 @@ from onethrone.harness.cli.run import schedule_file
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.results.explained import Explained
-from onethrone.harness.results.extras import optional, report_in
+from onethrone.harness.results.best_effort import report_in, warn_on_error
+from onethrone.harness.results.explanation import Explanation
 from onethrone.harness.runs import consent
 from onethrone.nemesis import schedule as schedules
 
@@ -135,7 +135,7 @@ def shrink_command(
         if plan is not None:
             with naming:
                 return _on_hosts(plan, run, folder, promise, tries, failures, budget, runs_max, say, as_json)
-        with signals.handled(signals.ENDING, interrupt), naming:
+        with signals.handled(signals.TERMINATING, interrupt), naming:
             shrunk = shrink(
                 run,
                 folder,
@@ -192,7 +192,7 @@ def _has_files(folder: Path) -> bool:
     return folder.is_dir() and any(folder.iterdir())
 
 
-def _explained(shrunk: Shrunk, jobs: int) -> Explained | None:
+def _explained(shrunk: Shrunk, jobs: int) -> Explanation | None:
     """Why the smallest case fails; None where the search was interrupted, or this is."""
     from onethrone.harness.simulator.branching import RunRecipe
     from onethrone.harness.simulator.explain import explain_if_possible
@@ -200,7 +200,7 @@ def _explained(shrunk: Shrunk, jobs: int) -> Explained | None:
 
     if shrunk.interrupted:
         return None
-    with optional(f"{shrunk.folder}: the failure cannot be explained"), contextlib.suppress(KeyboardInterrupt):
+    with warn_on_error(f"{shrunk.folder}: the failure cannot be explained"), contextlib.suppress(KeyboardInterrupt):
         case = given(shrunk.folder)
         recipe = RunRecipe(shrunk.seed, shrunk.servers, case.schedule, case.bug, case.settings, case.knobs)
         return explain_if_possible(recipe, recipe.run(), shrunk.folder, jobs, shrunk.promise)
@@ -227,7 +227,7 @@ def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
 def _limited(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
     """The plan with the limits of the options.  Raises UsageError if the run's schedule exceeds them."""
     from onethrone.harness.plan import checks
-    from onethrone.harness.runs.scheduling import given_schedule
+    from onethrone.harness.runs.scheduling import load_schedule
 
     if not (max_down or never):
         return plan
@@ -237,7 +237,7 @@ def _limited(plan: Plan | None, run: Path, max_down: int | None, never: tuple[st
         )
     plan = checks.check(plan.limited(max_down, never), "")
     nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(schedule_file(run)), kinds=())
-    given_schedule(plan.replace(nemesis=nemesis))
+    load_schedule(plan.replace(nemesis=nemesis))
     return plan
 
 

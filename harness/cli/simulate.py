@@ -21,8 +21,8 @@ from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
-from onethrone.harness.results.explained import Explained
-from onethrone.harness.results.extras import report_in
+from onethrone.harness.results.best_effort import report_in
+from onethrone.harness.results.explanation import Explanation
 from onethrone.harness.simulator import ensembles, summary
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.catalogue import SIZES, Found, find, planted, search
@@ -131,7 +131,7 @@ def simulate_command(
     _check_alone(seed, many, branches)
     guided = None if how is None else how == "guided"
     _check_guided(guided, seed, schedule)
-    schedule = folders.meant(schedule) if schedule is not None else None  # the first run that is kept moves `latest`
+    schedule = folders.resolve(schedule) if schedule is not None else None  # the first run that is kept moves `latest`
     given = given_by(schedule) if schedule is not None else Given()
     if seed is None and not many:
         seed = given.seed
@@ -271,7 +271,7 @@ class _Keeper:
 
     def check_place(self) -> None:
         """Raises UsageError where nothing could be kept, before anything is run."""
-        folders.check_place(self._results)
+        folders.check_writable(self._results)
 
     def check_branches(self, recipe: RunRecipe) -> None:
         """Raises UsageError for a time of --branches that the run does not reach; only running it tells."""
@@ -300,7 +300,7 @@ class _Keeper:
             knobs = msgspec.structs.replace(knobs, branches=(*earlier, *self._branches))
         return RunRecipe(seed, spec.servers, spec.schedule, spec.bug, spec.settings, knobs)
 
-    def explain(self, recipe: RunRecipe, run: SimulatedRun, folder: Path) -> Explained | None:
+    def explain(self, recipe: RunRecipe, run: SimulatedRun, folder: Path) -> Explanation | None:
         """Why a kept run failed; None: it did not, or nobody wants to know."""
         if run.valid is not False or not self._explaining:
             return None

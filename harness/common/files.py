@@ -16,8 +16,8 @@ from pathlib import Path
 
 from onethrone.checker.history.reader import open_file as open_file  # noqa: PLC0414 - the one way to open a file
 
-PACKED = ".zip"
-"""The suffix of a run in one file (`harness.results.packed`)."""
+PACK_SUFFIX = ".zip"
+"""The suffix of a run in one file (`harness.results.archive`)."""
 
 PLAN_BYTES_MAX = 1 << 20
 JSON_BYTES_MAX = 64 << 20
@@ -46,7 +46,7 @@ def walk(folder: Path) -> Iterator[Path]:
                 waiting.append(path)
 
 
-def unfinished(path: Path) -> Path:
+def temporary_path(path: Path) -> Path:
     """A hidden name for `path` while it is written.  `Path.with_name` would raise for "." and "/".
 
     Nobody can guess the name, so no link in a folder that somebody sent can be waiting there.
@@ -54,9 +54,9 @@ def unfinished(path: Path) -> Path:
     return path.parent / f".{path.name}.{secrets.token_hex(6)}"
 
 
-def put(path: Path, data: bytes) -> None:
+def write_atomically(path: Path, data: bytes) -> None:
     """Write the whole file or none of it.  Raises OSError."""
-    half = unfinished(path)
+    half = temporary_path(path)
     try:
         half.write_bytes(data)
         half.replace(path)

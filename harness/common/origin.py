@@ -61,7 +61,7 @@ def _stored_key() -> bytes:
     path = (Path(state) if os.path.isabs(state) else Path.home() / ".local" / "state") / "onethrone" / "key"
     if not path.exists():
         path.parent.mkdir(0o700, parents=True, exist_ok=True)
-        new = files.unfinished(path)
+        new = files.temporary_path(path)
         try:
             with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
                 file.write(secrets.token_bytes(KEY_BYTES))

@@ -5,7 +5,7 @@ with handled((signal.SIGTERM, signal.SIGHUP), interrupt):
 
 Python calls a handler in the main thread, between two of its steps.  A signal that comes while that thread is on its
 way into a wait, or that the kernel gives to another thread, is heard only when the wait is over: of 230 searches that
-were interrupted at such a moment, 10 went on.  So no wait of the main thread is long (`slices`, `completed`, `on_all`).
+were interrupted at such a moment, 10 went on.  So no wait of the main thread is long (`slices`, `completed`, `thread_map`).
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from typing import TypeVar
 T = TypeVar("T")
 Each = TypeVar("Each")
 
-ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+TERMINATING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """What ends a command: Ctrl-C, `kill`, and a terminal that is closed."""
 
-HEARD_WITHIN_S = 0.5
+MAX_WAIT_S = 0.5
 """Maximum seconds until the main thread hears a signal that did not end its wait."""
 
 
@@ -54,20 +54,20 @@ def slices(wait_s: float) -> Iterator[float]:
     any(event.wait(slice_s) for slice_s in slices(3600))
     """
     until = time.monotonic() + wait_s
-    yield min(max(0.0, wait_s), HEARD_WITHIN_S)
+    yield min(max(0.0, wait_s), MAX_WAIT_S)
     while (left_s := until - time.monotonic()) > 0:
-        yield min(left_s, HEARD_WITHIN_S)
+        yield min(left_s, MAX_WAIT_S)
 
 
 def completed(futures: Iterable[Future[T]]) -> Iterator[Future[T]]:
     """Each when it is done, the first one first, in waits between which signals are heard."""
     left = set(futures)
     while left:
-        done, left = wait(left, HEARD_WITHIN_S, FIRST_COMPLETED)
+        done, left = wait(left, MAX_WAIT_S, FIRST_COMPLETED)
         yield from done
 
 
-def on_all(do: Callable[[Each], T], of: Collection[Each], at_once: int = 10) -> list[T]:
+def thread_map(do: Callable[[Each], T], of: Collection[Each], at_once: int = 10) -> list[T]:
     """The result of `do` for each item, in order, from a thread pool.  After the first failure, which is raised, and
     after a signal, no more are begun."""
     with ThreadPoolExecutor(at_once) as pool:

@@ -30,8 +30,8 @@ from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.report.violations import PROMISES
 from onethrone.harness.runs.dry_run import RUN, system_there
-from onethrone.harness.runs.run import RunOutcome, carry_out
-from onethrone.harness.runs.scheduling import limits_of, value_of
+from onethrone.harness.runs.run import RunOutcome, execute
+from onethrone.harness.runs.scheduling import limits_of, run_op_value
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.limits import within
@@ -111,14 +111,14 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
     """
     system, ensemble = system_there(plan, f"{plan.hosts.directory}/{RUN}")
     profile, names, wanted = system.profile(), host_names(plan), plan.nemesis.kinds
-    run = value_of(plan, system, ensemble)
+    run = run_op_value(plan, system, ensemble)
     left_out = {} if cold_start else {COLD_START: "not asked for: --cold-start"}
     for name, (_, fault) in FAULTS.items():
         reasons = [why for host in names if (why := system.unsupported_faults(host).get(fault.kind))]
         if reasons or (wanted and fault.kind not in wanted):
             left_out[name] = reasons[0] if reasons else "not among the plan's kinds"
     faults = [fault for name, (_, fault) in FAULTS.items() if name not in left_out]
-    schedule = _schedule(faults, len(names), 2 * profile.detect_s + 1, generator.act_s(run))
+    schedule = _schedule(faults, len(names), 2 * profile.detect_s + 1, generator.recovery_phase_s(run))
     schedule, refused = within(schedule, limits_of(plan), names)
     if not schedule.faults:
         reasons = [f"{FAULTS[name][0]}: {why}" for name, why in (left_out | refused).items()]
@@ -143,14 +143,14 @@ def _schedule(faults: Iterable[Fault], servers: int, for_s: float, past_bounds_s
 
 
 def fly(prepared: PreparedRun, folder: Path, progress: Progress) -> tuple[Preflight, RunOutcome]:
-    """Carry it out, and keep everything in this folder.  Raises what `carry_out` does."""
+    """Carry it out, and keep everything in this folder.  Raises what `execute` does."""
     file = folder / "schedule.json"
     prepared.schedule.save(file)
     nemesis = msgspec.structs.replace(prepared.plan.nemesis, schedule=str(file))
-    outcome = carry_out(prepared.plan.replace(nemesis=nemesis), folder / "runs", progress)
+    outcome = execute(prepared.plan.replace(nemesis=nemesis), folder / "runs", progress)
     rounds = [each for found in read_rounds(outcome.folder.path).by_fault.values() for each in found]
     found = answer(prepared, outcome.verdict, rounds, str(outcome.folder.path))
-    files.put(folder / FILE, msgspec.json.format(msgspec.json.encode(found), indent=1) + b"\n")
+    files.write_atomically(folder / FILE, msgspec.json.format(msgspec.json.encode(found), indent=1) + b"\n")
     return found, outcome
 
 

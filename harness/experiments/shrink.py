@@ -29,7 +29,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.bisect.bisection import Outcome, outcome_of
 from onethrone.harness.plan.file import save
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.runs.run import carry_out
+from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.scheduling import over_limits
 from onethrone.harness.shrink.run import NotReproduced
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds
@@ -117,9 +117,9 @@ class HostTrials:
         if time.monotonic() > self._until or len(self.tried) >= self._tried_max:
             raise BudgetSpent
         trying = self._folder / TRYING
-        files.put(trying, schedule.to_json().encode())
+        files.write_atomically(trying, schedule.to_json().encode())
         plan = _with_schedule(self._plan, str(trying.resolve()))
-        outcome = carry_out(plan, self._folder / RUNS, Progress(quiet=True))
+        outcome = execute(plan, self._folder / RUNS, Progress(quiet=True))
         if outcome.repair:
             raise HarnessError(outcome.repair)
         if outcome.interrupted:
@@ -132,14 +132,14 @@ class HostTrials:
             self._program,
         )
         self.tried.append(found)
-        files.put(self._folder / TRIED, b"".join(msgspec.json.encode(one) + b"\n" for one in self.tried))
+        files.write_atomically(self._folder / TRIED, b"".join(msgspec.json.encode(one) + b"\n" for one in self.tried))
         words = {"broken": f"{self._promise} is broken", "held": f"{self._promise} holds", "unknown": "unknown"}
         self._say(f"run {len(self.tried)}, {plural(len(schedule.faults), 'fault')}: {words[found.outcome]}")
         return found
 
     def _keep(self, schedule: Schedule, failing: Tried) -> None:
         """The smallest case so far."""
-        files.put(self._folder / SCHEDULE, schedule.to_json().encode())
+        files.write_atomically(self._folder / SCHEDULE, schedule.to_json().encode())
         save(_with_schedule(self._plan, SCHEDULE), self._folder / PLAN)
         link = self._folder / FAILING
         link.unlink(missing_ok=True)

@@ -224,7 +224,7 @@ class Exploration:
 
     def save(self, path: Path) -> None:
         """Writes all of it, or nothing.  Raises OSError."""
-        making = files.unfinished(path)
+        making = files.temporary_path(path)
         try:
             with making.open("w+b") as file:
                 body_at = file.write(_begin() + bytes(_DIGEST_BYTES + origin.SEAL_BYTES))

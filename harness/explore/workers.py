@@ -135,7 +135,7 @@ def _call_of_process(stack: contextlib.ExitStack, shard: tuple[Ensembles, int, i
 
 def serve() -> None:
     """A process of `in_processes`.  It ends when its socket does, however the search has ended."""
-    for number in signals.ENDING:
+    for number in signals.TERMINATING:
         signal.signal(number, signal.SIG_IGN)
     gc.disable()  # no state refers to itself, and there are millions
     with socket.socket(fileno=0) as ours, ours.makefile("rb") as calls, contextlib.suppress(*_CUT_OFF):

@@ -98,7 +98,7 @@ def check_hosts(
     def look(name: str) -> HostReport:
         return check_host(name, ssh_config, ssh, accept_new=accept_new, directory=directory)
 
-    return signals.on_all(look, names, CONNECTING_AT_ONCE)
+    return signals.thread_map(look, names, CONNECTING_AT_ONCE)
 
 
 def check_host(

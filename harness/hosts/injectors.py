@@ -90,7 +90,7 @@ class Injectors(Mapping[str, Injector]):
         """Start the injectors on all hosts.  Raises the first HostError."""
         archive = build("onethrone.nemesis.injector", compiled=True)
         self._heart.start()  # now: the first host that is ready may be so long before the last one
-        signals.on_all(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
+        signals.thread_map(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
 
     def start_again(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:
         """Start the injector of a host that has booted anew; see `Injector.start_again`.  Raises HostError."""
@@ -104,7 +104,7 @@ class Injectors(Mapping[str, Injector]):
         self._ending.set()
         heard = {host: injector for host, injector in self.items() if injector.clock.known}
         answers = {host: Answer(False, error="it did not start", host=host) for host in self if host not in heard}
-        ended = signals.on_all(lambda injector: injector.shutdown(deadline_s), heard.values())
+        ended = signals.thread_map(lambda injector: injector.shutdown(deadline_s), heard.values())
         answers |= zip(heard, ended, strict=True)
         if self._heart.ident is not None:
             self._heart.join(timeout=10)

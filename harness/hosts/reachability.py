@@ -423,4 +423,4 @@ class _Program:
 
 def _on_all(do: Callable[[str], None], names: Collection[str]) -> None:
     """The same on all of these hosts at once."""
-    signals.on_all(do, names, max(1, len(names)))
+    signals.thread_map(do, names, max(1, len(names)))

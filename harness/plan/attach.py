@@ -32,7 +32,7 @@ class AttachPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return self != AttachPlan()
 
 
-def wrong(attach: AttachPlan) -> list[Problem]:
+def attach_problems(attach: AttachPlan) -> list[Problem]:
     """What is wrong with the table."""
     ways = [key for key in ("unit", "container", "pid_file") if getattr(attach, key)]
     if not attach.wanted:

@@ -18,7 +18,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common.toml import Problem, did_you_mean, out_of_range, refuse
 from onethrone.harness.hosts import clock_permission
 from onethrone.harness.plan import attach
-from onethrone.harness.plan.hosts import wrong_addresses
+from onethrone.harness.plan.hosts import address_problems
 from onethrone.harness.plan.schema import HostsPlan, Plan, host_names, system_of
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.attached import SupportsAttach
@@ -60,14 +60,14 @@ def problems(plan: Plan) -> list[Problem]:
         found.append(Problem("hosts", "", f"{error.message}. {error.remedy}".rstrip(". ")))
         plan = plan.replace(hosts=HostsPlan(simulated=MIN_PARTICIPANTS))  # for what does not depend on the hosts
     else:
-        found += wrong_addresses(plan.hosts.network, plan.hosts.addresses, names)
+        found += address_problems(plan.hosts.network, plan.hosts.addresses, names)
         strangers = [host for host in plan.hosts.systems if host not in names]
         found += [Problem("hosts", "systems", f"{host} is not one of the hosts") for host in strangers]
         strangers = [host for host in plan.nemesis.never if host not in names]
         found += [Problem("nemesis", "never", f"{host} is not one of the hosts") for host in strangers]
         found += [
             Problem("ensemble" if key else "", key, what)
-            for key, what in wrong_voters(names, ensemble.observers, ensemble.groups, ensemble.weights)
+            for key, what in voter_problems(names, ensemble.observers, ensemble.groups, ensemble.weights)
         ]
     found += _wrong_attach(plan)
     try:
@@ -100,7 +100,7 @@ def _wrong_together(plan: Plan) -> Iterator[str]:
 
 def _wrong_attach(plan: Plan) -> list[Problem]:
     """What is wrong with servers that run already, and what cannot be asked of them."""
-    found = attach.wrong(plan.attach)
+    found = attach.attach_problems(plan.attach)
     if plan.attach.wanted:
         if plan.hosts.make or plan.hosts.simulated:
             found.append(
@@ -134,7 +134,7 @@ def _wrong_places(plan: Plan) -> list[Problem]:
     return found
 
 
-def wrong_voters(
+def voter_problems(
     servers: Sequence[Server],
     observers: Collection[Server],
     groups: Sequence[Sequence[Server]],

@@ -12,7 +12,7 @@ from onethrone.harness.common import toml
 from onethrone.harness.common.toml import KeyPath, Problem
 from onethrone.harness.plan import checks, document, trust
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.plan.trust import NO_TRUST, Brought, Trust
+from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import registry
 
 _VOTERS = ("observers", "groups", "weights")
@@ -34,7 +34,7 @@ def load(
     trusted: Trust = NO_TRUST,
     *,
     of_run: bool = False,
-    also: Iterable[Brought] = (),
+    also: Iterable[UnsafeValue] = (),
     resumed: Path | None = None,
 ) -> Plan:
     """Read a plan to carry it out, and import its plug-in.  Raises UsageError; see `trust.admit` for the arguments.

@@ -46,7 +46,7 @@ def draw(
         capabilities=capabilities,
         kinds=kinds,
         detect_s=detect_s,
-        recovery_s=act_s(run),
+        recovery_s=recovery_phase_s(run),
         tolerated_failures=about.quorums().tolerated_failures(),
         settle_s=storm.SETTLE_S + boot_s,
         restart_s=restart_s,
@@ -57,7 +57,7 @@ def draw(
     )
 
 
-def act_s(run: Mapping[str, Any]) -> float:
+def recovery_phase_s(run: Mapping[str, Any]) -> float:
     """The length of an act at the end: a third longer than the claimed bounds, or it could prove nothing."""
     about = msgspec.convert(run, schema.RunOp)
     stepping_down_ns = 0 if "stepping-down" in about.unjudged else stepping_down.bound_ns(about)

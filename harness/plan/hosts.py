@@ -65,7 +65,7 @@ class HostsPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """By host, the system of its server, where that is not the plan's `system`."""
 
 
-def wrong_addresses(network: str, addresses: Mapping[str, str], names: Collection[str]) -> Iterator[Problem]:
+def address_problems(network: str, addresses: Mapping[str, str], names: Collection[str]) -> Iterator[Problem]:
     """What is wrong with the keys `network` and `addresses` for hosts of these names."""
     try:
         if network:

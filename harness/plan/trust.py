@@ -83,7 +83,7 @@ _SHOWN_WIDTH = 800
 _SEAL = "# Made here (SECURITY.md): "
 
 
-class Brought(NamedTuple):
+class UnsafeValue(NamedTuple):
     """A text of a plan that is more than data.  `key` has dots, and begins anew in each of a campaign's settings."""
 
     key: str
@@ -119,7 +119,7 @@ NO_TRUST = Trust()
 class Untrusted(UsageError):
     """A foreign plan brings something, and --trust was not given."""
 
-    def __init__(self, path: Path, brought: list[Brought]) -> None:
+    def __init__(self, path: Path, brought: list[UnsafeValue]) -> None:
         self.path, self.brought = path, brought
         lines = ["you did not make this run here, or it has changed since, and it brings more than data:"]
         super().__init__(
@@ -135,7 +135,7 @@ def admit(
     trust: Trust = NO_TRUST,
     *,
     of_run: bool = False,
-    also: Iterable[Brought] = (),
+    also: Iterable[UnsafeValue] = (),
     resumed: Path | None = None,
     quiet: bool = False,
 ) -> dict[str, Any]:
@@ -153,10 +153,10 @@ def admit(
     also = list(also)
     if not (of_run or resumed or origin.in_run(path)) or _is_sealed(path, document, also):
         return document
-    keys = {item.key for item in brought_by(document)}
+    keys = {item.key for item in unsafe_values(document)}
     unused = [key for key in trust.replaced if key in keys or any(other.startswith(f"{key}.") for other in keys)]
     admitted = _without(document, {*CONSENT, *unused})
-    if not trust.granted and (brought := [*brought_by(admitted), *also, *(_links_out(resumed) if resumed else ())]):
+    if not trust.granted and (brought := [*unsafe_values(admitted), *also, *(_links_out(resumed) if resumed else ())]):
         raise Untrusted(path, brought)
     if _consent(document) and not quiet:
         print(f"onethrone: {path}: you did not make this run here, so its consent does not count", file=sys.stderr)
@@ -165,32 +165,32 @@ def admit(
 
 def admit_all(paths: Iterable[Path], trust: Trust, resumed: Path) -> None:
     """Raise Untrusted with what all plans of a folder bring, since one --trust admits them all."""
-    brought: list[Brought] = []
+    brought: list[UnsafeValue] = []
     for path in () if trust.granted else paths:
         document = read(path, Plan, saved=True)
-        brought += [] if _is_sealed(path, document, []) else brought_by(document)
+        brought += [] if _is_sealed(path, document, []) else unsafe_values(document)
     if brought:
         raise Untrusted(path, list(dict.fromkeys([*brought, *_links_out(resumed)])))
 
 
-def write(path: Path, text: str, also: Iterable[Brought] = (), *, sealed: bool = True) -> None:
+def write(path: Path, text: str, also: Iterable[UnsafeValue] = (), *, sealed: bool = True) -> None:
     """Write a plan into a folder of ours, with a seal if it needs one.  Raises OSError.
 
     A plan that was admitted only by --trust must not be `sealed`: that would trust it from then on.
     """
     document = with_absolute_paths(tomllib.loads(text), path.parent)
     seals = dict.fromkeys([_seal(path, document, []), _seal(path, document, list(also))])  # not every reader has `also`
-    files.put(path, (text + "".join(f"\n{_SEAL}{seal}\n" for seal in seals if seal and sealed)).encode())
+    files.write_atomically(path, (text + "".join(f"\n{_SEAL}{seal}\n" for seal in seals if seal and sealed)).encode())
 
 
-def brought_by(document: dict[str, Any]) -> list[Brought]:
+def unsafe_values(document: dict[str, Any]) -> list[UnsafeValue]:
     """Everything in a run's plan or a campaign's that is more than data, except its consent."""
     _, *targets = system_tables(document)
     texts = (text for table in (document | {TARGETS: ""}, *targets) for text in _texts(table))
     return list(dict.fromkeys(text for text in texts if text.key not in CONSENT and not _is_data(text)))
 
 
-def listing(brought: Iterable[Brought], folder: Path) -> list[str]:
+def listing(brought: Iterable[UnsafeValue], folder: Path) -> list[str]:
     """Lines that show each item in full, with what it does and what its file holds.  Paths start from `folder`."""
     lines = []
     for item in brought:
@@ -211,12 +211,12 @@ def listing(brought: Iterable[Brought], folder: Path) -> list[str]:
 # ---- what a plan brings ----------------------------------------------------------------------------------------------
 
 
-def _texts(table: dict[str, Any]) -> Iterator[Brought]:
+def _texts(table: dict[str, Any]) -> Iterator[UnsafeValue]:
     """Every text that is not empty.  A table `[system.NAME]` counts as `system = NAME`, and `system.KEY`."""
     waiting = list(table.items())
     for key, value in waiting:  # no recursion: tables may be nested a thousand deep
         if key == "system" and isinstance(value, dict):
-            yield from (Brought(key, name) for name in value)
+            yield from (UnsafeValue(key, name) for name in value)
             waiting += [
                 (f"system.{name}", setting)
                 for settings in value.values()
@@ -228,10 +228,10 @@ def _texts(table: dict[str, Any]) -> Iterator[Brought]:
         elif isinstance(value, list):
             waiting += [(key, part) for part in value]
         elif isinstance(value, str) and value:
-            yield Brought(key, value)
+            yield UnsafeValue(key, value)
 
 
-def _is_data(text: Brought) -> bool:
+def _is_data(text: UnsafeValue) -> bool:
     pattern = next((pattern for key, pattern in _DATA.items() if fnmatchcase(text.key, key)), None)
     return pattern is not None and re.fullmatch(pattern, text.value, re.ASCII) is not None
 
@@ -254,12 +254,12 @@ def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
     return kept
 
 
-def _links_out(folder: Path) -> Iterator[Brought]:
+def _links_out(folder: Path) -> Iterator[UnsafeValue]:
     inside = os.path.realpath(folder)
     try:
         for path in files.walk(folder):
             if path.is_symlink() and not (target := Path(os.path.realpath(path))).is_relative_to(inside):
-                yield Brought("link", f"{path.relative_to(folder)} -> {target}")
+                yield UnsafeValue("link", f"{path.relative_to(folder)} -> {target}")
     except OSError as error:
         raise UsageError(f"it cannot be read: {error.strerror}", where=str(error.filename or folder)) from None
 
@@ -267,9 +267,9 @@ def _links_out(folder: Path) -> Iterator[Brought]:
 # ---- the seal --------------------------------------------------------------------------------------------------------
 
 
-def _seal(path: Path, document: dict[str, Any], also: list[Brought]) -> str:
+def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> str:
     """Empty for a plan that has nothing to seal.  Files count by their content if they travel with the plan."""
-    brought, consent = [*brought_by(document), *also], _consent(document)
+    brought, consent = [*unsafe_values(document), *also], _consent(document)
     if not brought and not consent:
         return ""
     folder = Path(os.path.realpath(path.parent))  # not of the file: it may be a link to a plan of yours
@@ -279,7 +279,7 @@ def _seal(path: Path, document: dict[str, Any], also: list[Brought]) -> str:
     return origin.seal(json.dumps(sealed, sort_keys=True, default=str).encode()).hex()
 
 
-def _is_sealed(path: Path, document: dict[str, Any], also: list[Brought]) -> bool:
+def _is_sealed(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> bool:
     text = _content(path)
     return _SEAL.encode() in text and bool(seal := _seal(path, document, also)) and f"{_SEAL}{seal}".encode() in text
 

@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from onethrone.harness.report.formatting import visible
-from onethrone.harness.results import explained
-from onethrone.harness.results.explained import PASSING, FirstDifference, TurningPoint
+from onethrone.harness.results import explanation
+from onethrone.harness.results.explanation import PASSING, FirstDifference, TurningPoint
 
 WIDTH, HEIGHT = 1000, 60
 """Of the drawing, in its own units; the page stretches it."""
@@ -17,7 +17,7 @@ WIDTH, HEIGHT = 1000, 60
 
 def why(folder: Path | None, end: int) -> dict[str, Any]:
     """What the page shows of `explained.json` in the run's folder; `end` is that of the run, in nanoseconds."""
-    found = explained.read(folder) if folder is not None else None
+    found = explanation.read(folder) if folder is not None else None
     if found is None:
         return {}
     turned, difference = found.turning_point, found.difference

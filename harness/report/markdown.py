@@ -22,7 +22,7 @@ from onethrone.harness.report.formatting import mapping, visible
 from onethrone.harness.report.narrative import story
 from onethrone.harness.report.page import began
 from onethrone.harness.report.violations import PROMISES
-from onethrone.harness.results import packed, version
+from onethrone.harness.results import archive, version
 from onethrone.nemesis.formatting import join_names
 
 PROOFS_MAX = 10
@@ -56,7 +56,7 @@ def again(path: Path) -> str:
     if not path.is_dir():
         return f"**See it again:**\n\n{fenced([f'$ {rerun_command(path)}'], 'console')}"
     folder = path.resolve()
-    name = packed.name_of(folder)
+    name = archive.name_of(folder)
     return (
         f"**Run it again** with the attached file, which `onethrone pack` makes of the run's folder:\n\n"
         f"{fenced([f'$ {rerun_command(folder, name)}', f'$ onethrone report {shlex.quote(name)}'], 'console')}"

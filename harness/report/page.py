@@ -20,7 +20,7 @@ from onethrone.harness.report.columns import parted
 from onethrone.harness.report.document import Document
 from onethrone.harness.report.formatting import duration, mapping, thousands, timestamp, words
 from onethrone.harness.results import version
-from onethrone.harness.results.extras import optional
+from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import STAMP
 
 ENTRY = "begin.js"
@@ -51,7 +51,7 @@ def write_report(
     view["run"]["system"] = system_and_version(Path(history_path))
     out = Path(out_path)
     since = "" if view["run"]["simulated"] else began(Path(history_path))  # a simulated run is a function of its seed
-    half = files.unfinished(out)
+    half = files.temporary_path(out)
     try:
         half.write_text(render(view, rerun_command, title, since), encoding="utf-8", errors="replace")
         half.replace(out)
@@ -62,7 +62,7 @@ def write_report(
 
 def report_run(folder: Path, verdict: Verdict, command: str = "") -> None:
     """Writes the report into a run's folder, or warns that it cannot.  `command` replaces the usual rerun command."""
-    with optional(f"{folder}: the report cannot be written"):
+    with warn_on_error(f"{folder}: the report cannot be written"):
         write_report(folder, verdict, folder / "report.html", command or usual_command(folder))
 
 

@@ -112,7 +112,7 @@ class RunFolder:
 
 @contextlib.contextmanager
 def named_in_errors(path: Path) -> Iterator[None]:
-    """Attach a folder that the block fills to any error that ends the block: see `left_by`.  The outermost wins."""
+    """Attach a folder that the block fills to any error that ends the block: see `folder_of_error`.  The outermost wins."""
     try:
         yield
     except BaseException as error:
@@ -120,14 +120,14 @@ def named_in_errors(path: Path) -> Iterator[None]:
         raise
 
 
-def left_by(error: BaseException) -> Path | None:
+def folder_of_error(error: BaseException) -> Path | None:
     """The folder that a command had made when this error ended it; None if there is none, or it was removed."""
     cause = error.__cause__  # click turns Ctrl-C into an error of its own
     path: Path | None = vars(error).get("left_folder") or (vars(cause).get("left_folder") if cause else None)
     return path if path is not None and os.path.isdir(path) else None
 
 
-def check_place(results: Path) -> None:
+def check_writable(results: Path) -> None:
     """Refuse results that no folder can be made in, before hours of work are done for it; makes nothing."""
     place = results
     while not os.path.lexists(place) and place != place.parent:
@@ -174,12 +174,12 @@ def is_campaign(path: Path) -> bool:
     return os.path.isfile(path / "campaign.jsonl")
 
 
-def resumed(path: Path) -> RunFolder:
+def reopen(path: Path) -> RunFolder:
     """The folder of something that goes on.  A copy may lie anywhere, and then nothing is written around it."""
     return RunFolder(path, path.parent.parent, linked=(path.parent / "latest").is_symlink())
 
 
-def meant(path: Path) -> Path:
+def resolve(path: Path) -> Path:
     """What the path leads to now: a link such as `latest` leads elsewhere as soon as the next run begins.
 
     Below the working directory it is relative to that, as people write it.

@@ -74,14 +74,14 @@ def run_value(
     }
 
 
-class Tested(NamedTuple):
+class SystemUnderTest(NamedTuple):
     """The program that a run tested: the system's name, and its planted bug or ""."""
 
     system: str
     bug: str
 
 
-def tested_in(folder: Path) -> Tested | None:
+def system_under_test(folder: Path) -> SystemUnderTest | None:
     """What the history in a run's folder says was tested; None without a history that says."""
     try:
         first = next(iter(read(folder)), None)
@@ -89,7 +89,7 @@ def tested_in(folder: Path) -> Tested | None:
         return None
     if first is None or first.f != "run" or not isinstance(first.value, dict) or not first.value.get("system"):
         return None
-    return Tested(str(first.value["system"]), str(first.value.get("bug") or ""))
+    return SystemUnderTest(str(first.value["system"]), str(first.value.get("bug") or ""))
 
 
 def _quorum(ensemble: Ensemble) -> dict[str, Any]:

@@ -21,4 +21,4 @@ def text(verdict: Verdict) -> str:
 
 def write(verdict: Verdict, file: Path) -> None:
     """Write the whole file or none of it.  Raises OSError."""
-    files.put(file, text(verdict).encode())
+    files.write_atomically(file, text(verdict).encode())

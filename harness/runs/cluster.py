@@ -104,8 +104,8 @@ def connected(
         remotes = {name: Remote(name, ssh_config, ssh=ssh, accept_new=accept_new) for name in names}
         for remote in remotes.values():
             stack.enter_context(remote)
-        signals.on_all(Remote.measure, remotes.values(), CONNECTING_AT_ONCE)
-        privileges = signals.on_all(root.privilege_of, remotes.values(), CONNECTING_AT_ONCE)
+        signals.thread_map(Remote.measure, remotes.values(), CONNECTING_AT_ONCE)
+        privileges = signals.thread_map(root.privilege_of, remotes.values(), CONNECTING_AT_ONCE)
         yield remotes, dict(zip(names, privileges, strict=True))
 
 

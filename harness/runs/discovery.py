@@ -14,7 +14,7 @@ from onethrone.harness import HostError, UnusableHosts
 from onethrone.harness.common import signals
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.attach import AttachPlan
-from onethrone.harness.runs import discovery_on_host
+from onethrone.harness.runs import find_server_on_host
 from onethrone.harness.systems.attached import RunningServer
 
 DEADLINE_S = 60.0
@@ -44,7 +44,7 @@ def find(remotes: Mapping[str, Remote], privilege: Mapping[str, str], attach: At
     def look(host: str) -> RunningServer | str:
         return _find(remotes[host], privilege[host], attach)
 
-    found = dict(zip(remotes, signals.on_all(look, remotes), strict=True))
+    found = dict(zip(remotes, signals.thread_map(look, remotes), strict=True))
     if problems := [f"{host}: {why}" for host, why in found.items() if isinstance(why, str)]:
         raise UnusableHosts(problems, remedy="See [attach] in the plan.")
     return {host: server for host, server in found.items() if isinstance(server, RunningServer)}
@@ -54,7 +54,7 @@ def _find(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer |
     """The server, or why there is none."""
     wanted = {key: value.replace("{host}", remote.name) for key, value in msgspec.structs.asdict(attach).items()}
     finding = remote.limited(DEADLINE_S, "python3", "-", json.dumps(wanted))
-    source = Path(discovery_on_host.__file__).read_bytes()
+    source = Path(find_server_on_host.__file__).read_bytes()
     done = remote.run(privilege + finding, input=source, deadline_s=DEADLINE_S + 3, idempotent=True)
     try:
         found: dict[str, Any] = json.loads(done.stdout)

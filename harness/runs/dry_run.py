@@ -18,7 +18,7 @@ from onethrone.harness.plan import generator, trust
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import NemesisPlan, Plan, ensemble_of, system_of
 from onethrone.harness.runs import scheduling
-from onethrone.harness.runs.attaching import attach
+from onethrone.harness.runs.attach import attach
 from onethrone.harness.runs.cluster import Cluster, connected
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.base import Ensemble, Node, SupportsPrepare, SupportsStepDown, System, events_of
@@ -47,16 +47,16 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
 
     Raises UsageError where a run would be refused for what is known by now.
     """
-    given, left_out = scheduling.given_schedule(plan)
+    given, left_out = scheduling.load_schedule(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
     system, ensemble = system_there(plan, directory, connect=not foreign)
     if given is not None:
         generator.check_events(given, events_of(system), plan.nemesis.schedule)
     kinds = plan.nemesis.kinds if given is None else [fault.kind for fault in given.faults]
     assumed = dict.fromkeys([*USUAL, *(KINDS[kind].needs for kind in kinds)], "")
-    capabilities = scheduling.usable(dict.fromkeys(ensemble.nodes, assumed), system)
+    capabilities = scheduling.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system)
     schedule, over_limits = scheduling.choose(plan, system, ensemble, capabilities, given)
-    brought = _brought(trust.brought_by(tomllib.loads(plan.to_toml())), Path(), foreign)
+    brought = _brought(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
     lines = [*brought, *_on_hosts(plan, system, ensemble, directory), "", *_in_time(schedule)]
     if left_out or over_limits:
         lines.append(f"Left out: {left_out or over_limits}.")
@@ -71,13 +71,13 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
 
 def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | None, str]:
     """The given schedule, if any, and all that can be said of a foreign plan without making its system."""
-    schedule, _ = scheduling.given_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule)))
+    schedule, _ = scheduling.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule)))
     lines = _brought(untrusted.brought, untrusted.path.resolve().parent, foreign=True)
     lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
     return schedule, "\n".join([*lines, *(["", *_in_time(schedule)] if schedule else [])])
 
 
-def _brought(brought: list[trust.Brought], folder: Path, foreign: bool) -> list[str]:
+def _brought(brought: list[trust.UnsafeValue], folder: Path, foreign: bool) -> list[str]:
     if not brought:
         return []
     return ["The plan brings more than data:", *trust.listing(brought, folder), *([FOREIGN] if foreign else []), ""]

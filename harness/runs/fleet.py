@@ -41,9 +41,9 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.harness.runs.line_order import LineOrder
+from onethrone.harness.runs.power_faults import PowerFaults
+from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.runs.unreadable import LEVELS_MAX, UNREADABLE_MAX, nests, shown
-from onethrone.harness.runs.whole_hosts import WholeHosts
-from onethrone.harness.runs.witness import Witness
 from onethrone.harness.systems.base import (
     GroupCreated,
     HostTime,
@@ -125,8 +125,8 @@ class Fleet:
             on_lines=self._lines,
             on_event=self._event,
         )
-        self._whole = WholeHosts(hosts, self._injectors, plan.nemesis.lease_s, self._died, self._revive, self._ends)
-        self._witness = Witness(
+        self._whole = PowerFaults(hosts, self._injectors, plan.nemesis.lease_s, self._died, self._revive, self._ends)
+        self._witness = StatusPoller(
             system, hosts.addresses, self._sid_of, lambda name, *to: hosts.remotes[name].forward(*to), observer
         )
 
@@ -194,7 +194,7 @@ class Fleet:
                     raise
                 problems[name] = str(error)
 
-        signals.on_all(attempt, self._hosts.remotes, CONNECTING_AT_ONCE)
+        signals.thread_map(attempt, self._hosts.remotes, CONNECTING_AT_ONCE)
         return problems
 
     # ---- servers -----------------------------------------------------------------------------------------------------
@@ -455,7 +455,9 @@ class Fleet:
                 for path, content in event["files"].items()
             }
             reader = (
-                self._life.parse_changed_files if running and isinstance(self._life, SupportsLiveStoredState) else self._life.parse_state_files
+                self._life.parse_changed_files
+                if running and isinstance(self._life, SupportsLiveStoredState)
+                else self._life.parse_state_files
             )
             found = list(reader(host, files))
         except Exception as error:  # noqa: BLE001 - somebody else's reader, as of lines

@@ -58,15 +58,15 @@ from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, system_
 from onethrone.harness.report import report_run
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results import verdict_file
-from onethrone.harness.results.extras import report_in
+from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs import scheduling
-from onethrone.harness.runs.attaching import AttachedFleet, attach
+from onethrone.harness.runs.attach import AttachedFleet, attach
 from onethrone.harness.runs.cluster import Cluster, cluster
-from onethrone.harness.runs.conductor import ConductorOnHosts
 from onethrone.harness.runs.fleet import Fleet
+from onethrone.harness.runs.nemesis_driver import ConductorOnHosts
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.base import Ensemble, Node, System, events_of
 from onethrone.harness.systems.unreadable_log import UnreadableLog
@@ -129,7 +129,7 @@ class RunOutcome:
         }
 
 
-def carry_out(
+def execute(
     plan: Plan, results: Path, progress: Progress, *, keep: bool = False, refuse_logs: bool = True
 ) -> RunOutcome:
     """Carry the plan out and judge what was seen.  `keep`: leave the hosts up, with the run's files on them.
@@ -140,7 +140,7 @@ def carry_out(
     even then, and the folder stays, with the logs.  Without `refuse_logs` it is a `failure` like any other.
     """
     progress.hold_clock()
-    given, left_out = scheduling.given_schedule(plan)
+    given, left_out = scheduling.load_schedule(plan)
     if left_out:
         progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
     if given is None:
@@ -249,7 +249,7 @@ class _HostsRun:
         with cluster(self.plan, self.progress, keep=self.keep) as found:
             directory = f"{self.plan.hosts.directory}/{self.folder.path.parent.name}-{self.folder.path.name}"
             system, ensemble = self.system(found, directory)
-            hosts = dataclasses.replace(found, capabilities=scheduling.usable(found.capabilities, system))
+            hosts = dataclasses.replace(found, capabilities=scheduling.usable_capabilities(found.capabilities, system))
             schedule, left_out = scheduling.choose(self.plan, system, ensemble, hosts.capabilities, given)
             if left_out:
                 self.progress.log(f"left out of the schedule, to keep to its limits: {left_out}")
@@ -258,7 +258,7 @@ class _HostsRun:
             try:
                 self.folder.begin()
                 self.progress.log(f"this run is kept in {self.folder.path}")
-                begun = record.note("controller", "info", "run", scheduling.value_of(self.plan, system, ensemble))
+                begun = record.note("controller", "info", "run", scheduling.run_op_value(self.plan, system, ensemble))
                 run = msgspec.convert(begun.value, RunOp)
                 epoch = system.profile().epoch_word
                 observer = ClusterMonitor(record, self.names, ensemble.observers, self.progress, epoch)
@@ -549,5 +549,5 @@ def _interruptible() -> Iterator[Callable[[], None]]:
         if heard:
             end()
 
-    with signals.handled(signals.ENDING, interrupt):
+    with signals.handled(signals.TERMINATING, interrupt):
         yield from_now_on

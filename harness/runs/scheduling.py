@@ -27,7 +27,7 @@ Capabilities = Mapping[str, Mapping[str, str]]
 """By host and capability: "", or why it is not there."""
 
 
-class Chosen(NamedTuple):
+class FilteredSchedule(NamedTuple):
     """A schedule, and what had to be left out of it, in words."""
 
     schedule: Schedule
@@ -39,7 +39,7 @@ def limits_of(plan: Plan) -> Limits:
     return Limits(plan.nemesis.max_down, plan.nemesis.never)
 
 
-def given_schedule(plan: Plan) -> tuple[Schedule | None, str]:
+def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     """The plan's schedule, if it names one, less the kinds of fault that it leaves out, and these faults in words.
 
     Raises UsageError, also where it cannot keep to the plan's limits.
@@ -70,7 +70,7 @@ def given_schedule(plan: Plan) -> tuple[Schedule | None, str]:
     return schedule, left_out
 
 
-def usable(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
+def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
     """The hosts' capabilities, without those that no fault can use on this system.
 
     Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
@@ -94,7 +94,7 @@ def usable(of_hosts: Capabilities, system: System) -> dict[str, dict[str, str]]:
 
 def choose(
     plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities, given: Schedule | None
-) -> Chosen:
+) -> FilteredSchedule:
     """The schedule that is given, or one drawn from the seed.  Raises UsageError if a host cannot do a fault of it."""
     able = {
         capability
@@ -103,15 +103,17 @@ def choose(
     }
     if given is None:
         _refuse_asked(plan, capabilities)
-    schedule, left_out = draw(plan, system, able, ensemble) if given is None else Chosen(given)
+    schedule, left_out = draw(plan, system, able, ensemble) if given is None else FilteredSchedule(given)
     kinds = {fault.kind for fault in schedule.faults}
-    senseless = {kind: why for name in capabilities for kind, why in system.unsupported_faults(name).items() if kind in kinds}
+    senseless = {
+        kind: why for name in capabilities for kind, why in system.unsupported_faults(name).items() if kind in kinds
+    }
     refusals = [f"{kind}: {why}" for kind, why in senseless.items()] or schedule.refusals(capabilities)
     if refusals:
         left = [kind for kind in _kinds_of(schedule) if kind not in senseless and _possible(kind, capabilities)]
         remedy = f"Leave these kinds out: --kinds {','.join(left)}" if left else "These hosts can do none of it."
         raise UsageError("\n".join(f"schedule: {refusal}" for refusal in refusals), remedy=remedy)
-    return Chosen(schedule, left_out)
+    return FilteredSchedule(schedule, left_out)
 
 
 def _refuse_asked(plan: Plan, capabilities: Capabilities) -> None:
@@ -127,12 +129,12 @@ def _refuse_asked(plan: Plan, capabilities: Capabilities) -> None:
         raise UsageError("\n".join(why), remedy="Leave these kinds out of --kinds.")
 
 
-def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None = None) -> Chosen:
+def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
     """A schedule from the plan's seed, of faults that hosts with these capabilities can do.  Raises UsageError."""
     profile = system.profile()
     try:
         drawn = generator.draw(
-            value_of(plan, system, ensemble or ensemble_of(plan)),
+            run_op_value(plan, system, ensemble or ensemble_of(plan)),
             time_limit_s(plan, system),
             profile.detect_s,
             capabilities=able,
@@ -154,7 +156,9 @@ def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None =
             "no fault of the schedule keeps to the limits --max-down and --never",
             remedy="Allow more, or give a --schedule of faults that do.",
         )
-    return Chosen(schedule, ", ".join(f"{fault.id} {fault.kind}" for fault in drawn.faults if fault.id in refused))
+    return FilteredSchedule(
+        schedule, ", ".join(f"{fault.id} {fault.kind}" for fault in drawn.faults if fault.id in refused)
+    )
 
 
 def over_limits(plan: Plan, schedule: Schedule) -> dict[str, str]:
@@ -167,7 +171,7 @@ def _within_limits(plan: Plan, schedule: Schedule) -> tuple[Schedule, dict[str, 
     return (schedule, {}) if limits == NO_LIMITS else within(schedule, limits, host_names(plan))
 
 
-def value_of(plan: Plan, system: System, ensemble: Ensemble) -> dict[str, Any]:
+def run_op_value(plan: Plan, system: System, ensemble: Ensemble) -> dict[str, Any]:
     """The value of the run's op `run`."""
     bounds = {"convergence_s": plan.bounds.convergence_s, "stepping_down_s": plan.bounds.stepping_down_s}
     value = run_value(plan.name, plan.seed, system, ensemble, {name: s for name, s in bounds.items() if s})

@@ -22,7 +22,7 @@ from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.report import report_run
 from onethrone.harness.report.narrative import story
-from onethrone.harness.results.extras import optional
+from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.shrink import emitted
 from onethrone.harness.shrink.case_file import Kept
 from onethrone.harness.shrink.failing import Failing
@@ -129,7 +129,7 @@ def write(case: Kept, out: Path) -> tuple[str, Path]:
         if case.promise not in ended.broken:
             raise HarnessError(f"{case.promise} did not break again: the simulator is not deterministic")
         told = ended.verdict.summary
-        with optional(f"{out}: the story cannot be written"):
+        with warn_on_error(f"{out}: the story cannot be written"):
             told = story(ended.ops, ended.verdict, case.promise)
         (out / STORY).write_text(told + "\n", encoding="utf-8")
         test = out / emitted.name(case)

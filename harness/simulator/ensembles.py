@@ -9,7 +9,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import toml
 from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan import schema as plans
-from onethrone.harness.plan.checks import wrong_voters
+from onethrone.harness.plan.checks import voter_problems
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.knobs import Branch
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -50,7 +50,7 @@ def check(servers: int, settings: SimulatorSettings) -> None:
     """Raises UsageError for an ensemble that no server could lead, with every reason."""
     sids = range(1, servers + 1)
     observers = sids[servers - settings.observers :]
-    found = wrong_voters(sids, observers, settings.groups, settings.weights)
+    found = voter_problems(sids, observers, settings.groups, settings.weights)
     toml.refuse("", [Problem("", key and f"--{key}", what) for key, what in found])
 
 

@@ -1,7 +1,7 @@
 """Why a simulated run failed: what other runs, near to it, can show.
 
 When did the failure become inevitable (`turning_point`), and what went differently in the nearest run that passes
-(`passing_run`)?  The answers go into the run's folder and its report (`harness.results.explained`).  They take about
+(`passing_run`)?  The answers go into the run's folder and its report (`harness.results.explanation`).  They take about
 150 runs, so some seconds, on as many cores as there are.  A run of more than `STEPS_MAX` steps is not explained.
 """
 
@@ -12,8 +12,8 @@ from pathlib import Path
 
 from onethrone.harness.common import signals
 from onethrone.harness.report import report_run
-from onethrone.harness.results.explained import PASSING, Explained
-from onethrone.harness.results.extras import optional, warn
+from onethrone.harness.results.best_effort import warn, warn_on_error
+from onethrone.harness.results.explanation import PASSING, Explanation
 from onethrone.harness.simulator import passing_run, turning_point
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.simulated_run import SimulatedRun
@@ -28,7 +28,7 @@ A server that retries without a pause makes a run so large that repeating it too
 
 def explain_if_possible(
     recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promise: str = ""
-) -> Explained | None:
+) -> Explanation | None:
     """The same as `explain`; None, with a warning, if that fails or is interrupted: the verdict stands."""
     if run.steps > STEPS_MAX:
         warn(
@@ -38,7 +38,7 @@ def explain_if_possible(
         return None
     try:
         with (
-            optional(f"{folder}: the failure cannot be explained"),
+            warn_on_error(f"{folder}: the failure cannot be explained"),
             signals.handled((signal.SIGTERM, signal.SIGHUP), signals.interrupt),
         ):
             return explain(recipe, run, folder, jobs, promise)
@@ -47,7 +47,7 @@ def explain_if_possible(
     return None
 
 
-def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promise: str = "") -> Explained:
+def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promise: str = "") -> Explanation:
     """Explains the first violation (of `promise`) in `run`, which is that of `recipe` and is kept in `folder`.
 
     Raises OSError: no room.
@@ -67,7 +67,7 @@ def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promi
     if nearest is not None:
         (folder / PASSING).mkdir()
         nearest[0].run(keep=folder / PASSING)
-    found = Explained(turned, None if nearest is None else nearest[1])
+    found = Explanation(turned, None if nearest is None else nearest[1])
     found.write(folder)
     report_run(folder, run.verdict)
     return found

@@ -18,7 +18,7 @@ import msgspec
 from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.harness.report.narrative import describe_op
-from onethrone.harness.results.explained import FirstDifference
+from onethrone.harness.results.explanation import FirstDifference
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.nemesis.schedule import SEED_MAX, Schedule
 

@@ -100,7 +100,7 @@ def _beside(folder: Path, schedule: Schedule) -> Given:
         return Given(schedule, seed, inputs.servers, inputs.settings, inputs.bug, knobs=knobs, of_a_run=True)
     if (folder / "plan.toml").is_file():
         return _of_plan(folder / "plan.toml", schedule)
-    if (tested := run_op.tested_in(folder)) is None:
+    if (tested := run_op.system_under_test(folder)) is None:
         return Given(schedule, servers=schedule.servers)
     if tested.system != registry.DEFAULT:
         raise _not_simulated(folder, tested.system, "--hosts", "HOSTS", "--system", "SYSTEM")

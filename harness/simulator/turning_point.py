@@ -20,7 +20,7 @@ from onethrone.checker.history import Op
 from onethrone.checker.results import Violation
 from onethrone.harness.common import signals
 from onethrone.harness.report.narrative import describe_op
-from onethrone.harness.results.explained import TurningPoint
+from onethrone.harness.results.explanation import TurningPoint
 from onethrone.harness.simulator.branching import RunRecipe, continued
 
 SEEDS = 10

@@ -95,7 +95,9 @@ class Night:
             yield
         finally:
             namespaces = {ns for place in self.places.values() for ns in place.namespaces.values()}
-            with signals.handled(signals.ENDING, lambda number, frame: None):  # a second Ctrl-C must not leave hosts
+            with signals.handled(
+                signals.TERMINATING, lambda number, frame: None
+            ):  # a second Ctrl-C must not leave hosts
                 for place in self.places.values():
                     place.down()
             self.problems += left_behind(self.base, namespaces)

@@ -46,7 +46,7 @@ class Installer(msgspec.Struct, frozen=True):
 def _output(command: str, directory: str) -> str:
     """Like `subprocess.check_output`, but a timeout or a signal also kills the shell's children."""
     with (
-        signals.handled(signals.ENDING, signal.default_int_handler),
+        signals.handled(signals.TERMINATING, signal.default_int_handler),
         subprocess.Popen(
             ["sh", "-c", command], cwd=directory, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
             stderr=subprocess.PIPE, text=True, errors="replace", start_new_session=True,

@@ -22,8 +22,8 @@ from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Rele
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.settings import with_settings
-from onethrone.harness.results.extras import optional
-from onethrone.harness.runs.run import carry_out
+from onethrone.harness.results.best_effort import warn_on_error
+from onethrone.harness.runs.run import execute
 from onethrone.harness.systems import registry
 
 PLAN, SCHEDULE = "plan.toml", "schedule.json"
@@ -67,7 +67,7 @@ class Trials:
 
     def _run(self, release: TriedRelease, plan: Plan) -> None:
         # A release whose log is not understood is unknown, and the search goes on around it.
-        outcome = carry_out(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=False)
+        outcome = execute(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=False)
         shown = outcome_of(outcome.verdict, self.found.promise)
         if shown == "broken" or not outcome.interrupted:
             run = str(outcome.folder.path.relative_to(self.folder))
@@ -85,10 +85,12 @@ class Trials:
     def _write(self) -> None:
         try:
             text = msgspec.json.format(msgspec.json.encode(self.found.to_dict()), indent=1) + b"\n"
-            files.put(self.folder / FILE, text)
+            files.write_atomically(self.folder / FILE, text)
         except OSError as error:
             raise HarnessError(
                 f"{self.folder}: cannot be written: {error.strerror}", remedy="Make room there."
             ) from None
-        with optional(f"{self.folder}: the report cannot be written"):
-            files.put(self.folder / "report.html", page.render(self.found).encode("utf-8", errors="replace"))
+        with warn_on_error(f"{self.folder}: the report cannot be written"):
+            files.write_atomically(
+                self.folder / "report.html", page.render(self.found).encode("utf-8", errors="replace")
+            )

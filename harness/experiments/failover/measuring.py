@@ -33,9 +33,9 @@ from onethrone.harness.plan.file import load as load_plan
 from onethrone.harness.plan.hosts import host_spec
 from onethrone.harness.plan.schema import Plan, host_names, system_of
 from onethrone.harness.results import version
-from onethrone.harness.results.extras import optional
+from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import RunFolder, check_name
-from onethrone.harness.runs.run import carry_out, judge
+from onethrone.harness.runs.run import execute, judge
 
 FRUITLESS_MAX = 3
 """Maximum number of runs of one system, one after the other, that add no round."""
@@ -130,7 +130,7 @@ class Measurement:
         schedule.save(file)
         nemesis = msgspec.structs.replace(plan.nemesis, schedule=str(file))
         self._progress.log(f"{target.system}: {plural(sum(missing.values()), 'round')} to go")
-        outcome = carry_out(plan.replace(nemesis=nemesis), self.folder / "runs", self._progress)
+        outcome = execute(plan.replace(nemesis=nemesis), self.folder / "runs", self._progress)
         self._write()
         if outcome.repair:
             raise HarnessError(outcome.repair)
@@ -207,11 +207,11 @@ class Measurement:
         found = self.found()
         try:
             text = msgspec.json.format(msgspec.json.encode(found), indent=1) + b"\n"
-            files.put(self.folder / figures.FILE, text)
+            files.write_atomically(self.folder / figures.FILE, text)
         except OSError as error:
             raise _no_room(self.folder, error) from None
-        with optional(f"{self.folder}: the report cannot be written"):
-            files.put(self.folder / PAGE, page.render(found).encode("utf-8", errors="replace"))
+        with warn_on_error(f"{self.folder}: the report cannot be written"):
+            files.write_atomically(self.folder / PAGE, page.render(found).encode("utf-8", errors="replace"))
 
 
 def _no_room(folder: Path, error: OSError) -> HarnessError:

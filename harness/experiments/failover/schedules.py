@@ -19,7 +19,7 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan.schema import MAX_WORKERS, Plan, WorkloadPlan, ensemble_of, host_names, system_of
-from onethrone.harness.runs.scheduling import over_limits, value_of
+from onethrone.harness.runs.scheduling import over_limits, run_op_value
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.grudges import SHAPES
 from onethrone.nemesis.schedule import Schedule
@@ -65,7 +65,7 @@ def check_faults(plan: Plan, words: Sequence[str]) -> None:
 def run_of(plan: Plan, rounds: Mapping[str, int], number: int) -> tuple[Plan, Schedule]:
     """The plan's next run, its `number`th, with at most the given number of rounds of each fault."""
     system, servers = system_of(plan), len(host_names(plan))
-    bound_s = value_of(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
+    bound_s = run_op_value(plan, system, ensemble_of(plan))["bounds"]["convergence_s"]
     nemesis = msgspec.structs.replace(plan.nemesis, settle_s=bound_s + 1)
     schedule = _schedule(_some(rounds), number, servers, for_s=2 * system.profile().detect_s + 1)
     return plan.replace(seed=number, workload=workload(servers), nemesis=nemesis), schedule

@@ -62,7 +62,7 @@ class GuidedSearch:
         self._base, self._tactics, self._kinds = base, tactics, kinds
         self._rng = random.Random(f"guided {base.seed}")
         self._corpus = Corpus(self._rng, tactics.rarity)
-        self._act_s = generator.act_s(run_value(base.seed, base.servers, base.bug, base.settings))
+        self._act_s = generator.recovery_phase_s(run_value(base.seed, base.servers, base.bug, base.settings))
         self._reached: set[str] = set()
         self._made = 0
 

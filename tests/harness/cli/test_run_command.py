@@ -87,7 +87,7 @@ def test_a_folder_is_called_kept_only_once_it_is(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(Progress, "log", lambda _, text: said.append(text))
     plan = Plan(name="x", hosts=HostsPlan(simulated=3))
     with pytest.raises(UsageError, match="cannot be used"):
-        runs.carry_out(plan, tmp_path / "results", Progress(quiet=True))
+        runs.execute(plan, tmp_path / "results", Progress(quiet=True))
     assert not (tmp_path / "results").exists()
     assert said == []
 
@@ -144,7 +144,7 @@ def planned(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., Pl
             onethrone.main(["run", "--yes-i-own-these-hosts", *words], standalone_mode=False)
         return seen.value.plan
 
-    monkeypatch.setattr(runs, "carry_out", carry_out)
+    monkeypatch.setattr(runs, "execute", carry_out)
     return planned
 
 
@@ -209,9 +209,9 @@ def test_a_given_schedule_of_kinds_that_spoil_each_other_is_refused_until_one_is
     nemesis = NemesisPlan(schedule=str(tmp_path / "schedule.json"))
     plan = Plan(hosts=HostsPlan(make="vms:3"), nemesis=nemesis)
     with pytest.raises(UsageError, match="power-cut and disk-full cannot be in one run"):
-        scheduling.given_schedule(plan)
+        scheduling.load_schedule(plan)
     one = plan.replace(nemesis=NemesisPlan(schedule=nemesis.schedule, kinds=("power-cut",)))
-    assert scheduling.given_schedule(one)[1] == "f2 disk-full"
+    assert scheduling.load_schedule(one)[1] == "f2 disk-full"
 
 
 def test_kinds_that_are_asked_for_and_that_a_host_cannot_do_are_refused_with_its_reason() -> None:
@@ -236,12 +236,12 @@ def test_permission_to_set_clocks_is_for_the_hosts_of_its_plan_alone(
 def test_kinds_limit_a_given_schedule_too(tmp_path: Path) -> None:
     run = folder_of(tmp_path / "run")
     plan = Plan(nemesis=NemesisPlan(schedule=str(run / "schedule.json"), kinds=("kill", "loss")))
-    schedule, left_out = scheduling.given_schedule(plan)
+    schedule, left_out = scheduling.load_schedule(plan)
     assert schedule is not None
     assert [fault.id for fault in schedule.faults] == ["f1"]
     assert left_out == "f2 pause"
     with pytest.raises(UsageError, match="none of its faults is of the kind loss") as refused:
-        scheduling.given_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule, kinds=("loss",))))
+        scheduling.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule, kinds=("loss",))))
     assert "It has: kill, pause." in str(refused.value)
 
 

@@ -32,7 +32,7 @@ def cut_s(schedule: Schedule) -> float:
 )
 def test_a_run_on_hosts_cuts_the_leader_off_for_longer_than_both_bounds(plan: Plan) -> None:
     system = system_of(plan)
-    bounds = scheduling.value_of(plan, system, ensemble_of(plan))["bounds"]
+    bounds = scheduling.run_op_value(plan, system, ensemble_of(plan))["bounds"]
     for seed in range(10):
         schedule = scheduling.draw(plan.replace(seed=seed), system, {"nft"}).schedule
         assert cut_s(schedule) > max(bounds["convergence_s"], bounds["stepping_down_s"])

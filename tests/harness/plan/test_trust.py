@@ -34,8 +34,8 @@ from onethrone.harness.explore import search
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
+from onethrone.harness.results import archive as packed
 from onethrone.harness.results import folder as folders
-from onethrone.harness.results import packed
 from onethrone.harness.shrink import emitted
 from onethrone.harness.shrink.case_file import Kept
 from onethrone.harness.simulator.knobs import Knobs
@@ -270,7 +270,7 @@ def text_keys(table: type, at: str = "") -> Iterator[str]:
 def test_every_text_of_a_plan_was_thought_about() -> None:
     """A new key is distrusted.  If it is plain data, list it in `trust`, or foreign runs that have it need --trust."""
     keys = {*text_keys(Plan), *text_keys(campaigns.CampaignPlan)} - {"ensemble.weights.x"}
-    assert {key for key in keys if trust.brought_by({key: "a:b; c"})} == {
+    assert {key for key in keys if trust.unsafe_values({key: "a:b; c"})} == {
         *("system", "systems.x", "hosts.systems.x", "hosts.make", "hosts.names", "hosts.ensembles", "notify.url"),
         *("hosts.ssh_config", "hosts.power_command", "hosts.directory"),
         *("attach.unit", "attach.container", "attach.pid_file", "attach.start", "attach.log"),
@@ -319,9 +319,9 @@ def test_a_resumed_copy_makes_no_links_around_itself() -> None:
     made = folders.create(Path("results"), "night")
     made.begin()
     copy = Path(shutil.copytree(made.path, "home/downloads/night"))
-    with folders.resumed(copy).in_progress():
+    with folders.reopen(copy).in_progress():
         assert (os.listdir("home"), os.listdir("home/downloads")) == (["downloads"], ["night"])
-    assert folders.resumed(made.path) == made
+    assert folders.reopen(made.path) == made
 
 
 def test_a_foreign_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:

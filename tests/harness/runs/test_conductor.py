@@ -16,7 +16,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.conductor import ConductorOnHosts
+from onethrone.harness.runs.nemesis_driver import ConductorOnHosts
 from onethrone.nemesis.faults import Fault, Request, When
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
@@ -322,5 +322,5 @@ def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(t
 
 
 def test_the_first_partition_does_not_wait_for_an_import() -> None:
-    program = "import sys, harness.runs.conductor; assert 'networkx' in sys.modules"
+    program = "import sys, harness.runs.nemesis_driver; assert 'networkx' in sys.modules"
     subprocess.run([sys.executable, "-c", program], check=True, timeout=120)

@@ -16,7 +16,7 @@ from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import NemesisPlan, Plan
-from onethrone.harness.runs.run import RunOutcome, carry_out
+from onethrone.harness.runs.run import RunOutcome, execute
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.injectors import wait_for
@@ -78,7 +78,7 @@ def kill_two(lab: Lab, folder: Path, start: str) -> RunOutcome:
         attach=AttachPlan(pid_file="/run/toy.pid", log="/run/toy.log", start=start),
         nemesis=NemesisPlan(schedule=str(folder / "kills.json"), max_down=1),
     )
-    return carry_out(plan, folder / "results", Progress(quiet=True))
+    return execute(plan, folder / "results", Progress(quiet=True))
 
 
 def lives(outcome: RunOutcome) -> list[str]:

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.runs import discovery_on_host
-from onethrone.harness.runs.discovery_on_host import NotFound, find
+from onethrone.harness.runs import find_server_on_host
+from onethrone.harness.runs.find_server_on_host import NotFound, find
 
 LISTENS = (
     "import socket, time; s = socket.create_server(('127.0.0.1', 0)); print(s.getsockname()[1], flush=True); "
@@ -34,7 +34,7 @@ UNIT = {
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(discovery_on_host, "STEADY_S", 0.05)
+    monkeypatch.setattr(find_server_on_host, "STEADY_S", 0.05)
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def server() -> Iterator[tuple[int, int]]:
 @pytest.fixture
 def program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], None]:
     """Puts a program before any other of its name, which is this script."""
-    monkeypatch.setattr(discovery_on_host, "PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setattr(find_server_on_host, "PATH", f"{tmp_path}:{os.environ['PATH']}")
 
     def says(name: str, script: str) -> None:
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
@@ -123,7 +123,7 @@ def test_a_unit_that_is_not_there_and_a_systemd_that_hangs_are_named(
 ) -> None:
     systemd(shown(LoadState="not-found", ActiveState="inactive", MainPID="0"))
     assert why(unit="x.service") == "systemd has no unit x.service (not-found)"
-    monkeypatch.setattr(discovery_on_host, "DEADLINE_S", 0.2)
+    monkeypatch.setattr(find_server_on_host, "DEADLINE_S", 0.2)
     systemd("exec sleep 60")
     began = time.monotonic()
     assert why(unit="x.service") == "systemd does not answer, so x.service cannot be found"
@@ -162,7 +162,7 @@ echo 2026-12-21T11:00:01Z first; echo 2026-12-21T11:00:01Z second
 touch {tmp_path}/restarted""",
     )
     engine, *words = find({"container": "zk"})["log"]
-    environment = {**os.environ, "PATH": discovery_on_host.PATH}
+    environment = {**os.environ, "PATH": find_server_on_host.PATH}
     with subprocess.Popen([engine, *words], stdout=subprocess.PIPE, text=True, env=environment) as follows:
         try:
             assert follows.stdout is not None
@@ -173,10 +173,10 @@ touch {tmp_path}/restarted""",
 
 def test_a_process_does_not_listen_at_the_ports_of_others() -> None:
     with socket.create_server(("127.0.0.1", 0)) as ours:
-        assert ours.getsockname()[1] in discovery_on_host.listens(os.getpid())
+        assert ours.getsockname()[1] in find_server_on_host.listens(os.getpid())
         sleeps = subprocess.Popen(["sleep", "600"])
         try:
-            assert discovery_on_host.listens(sleeps.pid) == []
+            assert find_server_on_host.listens(sleeps.pid) == []
         finally:
             sleeps.kill()
             sleeps.wait()
@@ -186,4 +186,4 @@ def test_a_connection_that_closes_during_the_search_hides_no_port(monkeypatch: p
     listdir = os.listdir
     monkeypatch.setattr(os, "listdir", lambda path: ["999999999", *listdir(path)])
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        assert listener.getsockname()[1] in discovery_on_host.listens(os.getpid())
+        assert listener.getsockname()[1] in find_server_on_host.listens(os.getpid())

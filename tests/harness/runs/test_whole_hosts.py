@@ -27,9 +27,9 @@ from onethrone.harness.hosts.power_command.client import (
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.base import Hosts, PowerCommand
 from onethrone.harness.hosts.provision.lab import Lab
-from onethrone.harness.runs import whole_hosts
+from onethrone.harness.runs import power_faults
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.runs.whole_hosts import WholeHosts
+from onethrone.harness.runs.power_faults import PowerFaults
 from onethrone.nemesis.faults import Request
 from tests.support.injectors import RUNNING, STOP, ensemble
 
@@ -178,8 +178,8 @@ def test_a_server_runs_on_where_the_power_was_not_cut_since_its_last_words_did_n
     with ensemble(1) as lab:
         pid = lab.start("n1", "import time\nwhile True: time.sleep(60)")
         cluster = Cluster(lab.remotes, lab.addresses, {}, {}, PowerCommand((str(script),)))
-        whole = WholeHosts(cluster, lab.injectors, 30, lambda _: None, lambda *_: None)
-        monkeypatch.setattr(whole_hosts, "LAST_WORDS_S", 0.0)
+        whole = PowerFaults(cluster, lab.injectors, 30, lambda _: None, lambda *_: None)
+        monkeypatch.setattr(power_faults, "LAST_WORDS_S", 0.0)
         relay = lab.sh("n1", "pgrep -f '[i]njector.pyz attach'")
         lab.sh("n1", f"kill -STOP {relay}")  # else an answer may come before a starved controller looks for it
         cut = whole.send_all({"n1": Request(do=POWER_OFF, fault="f1")})["n1"]

@@ -16,7 +16,7 @@ from onethrone.harness import ConnectionRefused
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.witness import Witness
+from onethrone.harness.runs.status_poller import StatusPoller
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.base import Ensemble, Node
 
@@ -35,7 +35,7 @@ class Watched:
         self.observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         addresses = {host: (f"10.0.0.{sid}",) for sid, host in enumerate(HOSTS, 1)}
         system = mixed.create("zookeeper", systems, None, ensemble)
-        self.witness = Witness(system, addresses, {"1": 1, "2": 2, "3": 3}, self.forward, self.observer)
+        self.witness = StatusPoller(system, addresses, {"1": 1, "2": 2, "3": 3}, self.forward, self.observer)
         self.answers: dict[str, str | None] = {"n1": FOLLOWER, "n2": LEADER, "n3": FOLLOWER}
         """By host; None: the server is paused."""
         self.asked: queue.SimpleQueue[str] = queue.SimpleQueue()
@@ -71,8 +71,8 @@ class Watched:
 
 @pytest.fixture(autouse=True)
 def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("onethrone.harness.runs.witness.PERIOD_S", 0.01)
-    monkeypatch.setattr("onethrone.harness.runs.witness.DEADLINE_S", 0.25)
+    monkeypatch.setattr("onethrone.harness.runs.status_poller.PERIOD_S", 0.01)
+    monkeypatch.setattr("onethrone.harness.runs.status_poller.DEADLINE_S", 0.25)
 
 
 @pytest.fixture

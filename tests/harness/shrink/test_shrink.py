@@ -22,7 +22,7 @@ from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.plan import SIMULATOR
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.report.narrative import story
-from onethrone.harness.results import explained
+from onethrone.harness.results import explanation
 from onethrone.harness.shrink import NotReproduced, Shrunk, case_file, shrink
 from onethrone.harness.shrink.failing import Failing
 from onethrone.harness.shrink.search import Case
@@ -101,7 +101,7 @@ def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: Sh
     with (tmp_path / "out").open("wb") as out:
         ended = subprocess.run([*ONETHRONE, *words], stdout=out, stderr=subprocess.PIPE, check=False)
     assert ended.returncode == 0, ended.stderr
-    found = explained.read(tmp_path / "small")
+    found = explanation.read(tmp_path / "small")
     assert found is not None
     assert found.difference is not None
     assert found.difference.passing.startswith("without f")

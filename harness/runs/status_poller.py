@@ -41,7 +41,7 @@ Reports = Mapping[str | None, Mapping[str, Any] | None]
 """A server's last report by group; None where it has made none since it started."""
 
 
-class Witness:
+class StatusPoller:
     """Asks each server from a thread of its own, between `start` and `stop`."""
 
     def __init__(

@@ -12,7 +12,7 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness.common import files
 
-EXPLAINED = "explained.json"
+FILE_NAME = "explained.json"
 PASSING = "passing"
 """The folder of the nearest run that passes, within that of the run."""
 
@@ -58,7 +58,7 @@ class FirstDifference(msgspec.Struct, frozen=True):
     there: str
 
 
-class Explained(msgspec.Struct, frozen=True):
+class Explanation(msgspec.Struct, frozen=True):
     """The file.  None: there is none within the runs that were made."""
 
     turning_point: TurningPoint | None
@@ -86,12 +86,12 @@ class Explained(msgspec.Struct, frozen=True):
 
     def write(self, folder: Path) -> None:
         """Raises OSError."""
-        (folder / EXPLAINED).write_bytes(msgspec.json.format(msgspec.json.encode(self), indent=1) + b"\n")
+        (folder / FILE_NAME).write_bytes(msgspec.json.format(msgspec.json.encode(self), indent=1) + b"\n")
 
 
-def read(folder: Path) -> Explained | None:
+def read(folder: Path) -> Explanation | None:
     """None where there is no such file, or a damaged one: a report can do without it."""
     try:
-        return msgspec.json.decode(files.read(folder / EXPLAINED), type=Explained)
+        return msgspec.json.decode(files.read(folder / FILE_NAME), type=Explanation)
     except (OSError, *JSON_ERRORS):
         return None

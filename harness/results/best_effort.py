@@ -17,7 +17,7 @@ from onethrone.harness import HarnessError, UsageError, describe_unexpected
 
 
 @contextlib.contextmanager
-def optional(failure: str) -> Iterator[None]:
+def warn_on_error(failure: str) -> Iterator[None]:
     """Turns any error of the block into a warning on standard error: `failure`, and the reason.  Ctrl-C passes."""
     try:
         yield

@@ -89,10 +89,13 @@ class AttachedFleet(Fleet):
         """
         self._everywhere(self._put_files)
         self._order_all({name: {"do": "start", "server": self._server(name)} for name in self._injectors}, deadline_s)
-        asking = {name: command for name in self._injectors if (command := self._attached.poller_command(name)) is not None}
+        asking = {
+            name: command for name in self._injectors if (command := self._attached.poller_command(name)) is not None
+        }
         self._order_all({name: {"do": "start", "server": _ours(ASKER, asking[name])} for name in asking}, deadline_s)
         self._order_all(
-            {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors}, deadline_s
+            {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors},
+            deadline_s,
         )
         for name, sid in self._sids.items():
             self._observer.report(name, "started", {"sid": sid}, controller_ns=self._found_ns)

@@ -37,7 +37,7 @@ _PAUSE = "pause"
 """What is done to a server first: the injector's word, and what holds the host until the power is cut."""
 
 
-class WholeHosts:
+class PowerFaults:
     """Carries out the orders that are not for injectors."""
 
     def __init__(

@@ -47,7 +47,7 @@ def pack(run: Path, out: Path | None = None) -> Path:
     """Pack a run's folder into `out`, or into the file `name_of` in the working directory.  Raises UsageError."""
     folder = _folder(run)
     path = out or Path(name_of(folder))
-    half = files.unfinished(path)
+    half = files.temporary_path(path)
     try:
         with zipfile.ZipFile(half, "x", zipfile.ZIP_DEFLATED) as archive:
             sums = [f"{_put(archive, folder, name)}  {name}\n" for name in _names(folder)]
@@ -63,7 +63,7 @@ def pack(run: Path, out: Path | None = None) -> Path:
 def name_of(folder: Path) -> str:
     """What the archive of a run's folder is called: its time, and the name of the run."""
     unpacked = re.fullmatch(r"\d{8}T\d{6}Z(-\d+)?-\D.*", folder.name)  # it has both already
-    return f"{folder.name}{'' if unpacked else f'-{folder.parent.name}'}{files.PACKED}"
+    return f"{folder.name}{'' if unpacked else f'-{folder.parent.name}'}{files.PACK_SUFFIX}"
 
 
 def folder_of(path: Path) -> Path:
@@ -88,7 +88,7 @@ def unpack(path: Path, out: Path | None = None) -> Path:
     If it was unpacked there before, that folder is taken.
     """
     folder = out or folder_of(path)
-    half = files.unfinished(folder)
+    half = files.temporary_path(folder)
     try:
         with files.open_file(path) as file, zipfile.ZipFile(file) as archive:
             members = _members(archive, path.stat().st_size)
