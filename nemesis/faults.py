@@ -5,7 +5,7 @@ The model.  A `Fault` is a line of a schedule.  It names a kind of the registry 
 kind's own parameters.  It holds no host names: `resolve` makes a `Resolved` of it when it is due.
 
 A `Resolved` fault says exactly which servers and links it touches.  It goes into the history before anything is sent.
-The injectors carry out its `orders`, the simulator's world carries out the same fault (`harness.simulator.carriers`),
+The injectors carry out its `orders`, the simulator's world carries out the same fault (`harness.simulator.fault_models`),
 and its `effects` tell a checker, without knowledge of the kind, what the fault takes from whom:
 
     {"down": [hosts]}           the server does not run

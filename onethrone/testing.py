@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from onethrone.harness.shrink.case_file import Kept, parse
+from onethrone.harness.shrink.case_file import SavedCase, parse
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class CaseRun:
 class FailingCase:
     """A simulated run that broke a promise: seed, ensemble, world and schedule.  The same run each time."""
 
-    def __init__(self, case: Kept) -> None:
+    def __init__(self, case: SavedCase) -> None:
         self._case = case
 
     @property

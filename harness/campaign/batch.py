@@ -40,7 +40,7 @@ from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search
-from onethrone.harness.simulator.knobs import draw_knobs
+from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 
 TRIES = 2
@@ -171,7 +171,7 @@ class _Batch:
         kinds = plan.mixes[job.mix]
         recipe = RunRecipe(seed, job.servers, None, job.bug, simulated(plan, plan.setting(job.setting), job.servers))
         if not job.guided:
-            recipe = recipe._replace(knobs=draw_knobs(seed, kinds))
+            recipe = recipe._replace(parameters=draw_parameters(seed, kinds))
             return recipe, recipe.run()
         made = next(self._runs, None)
         if made is None:
@@ -220,7 +220,7 @@ class _Batch:
 def keep_here(folder: Path) -> None:
     """Runs the recipe on standard input into the folder.  An OSError goes to standard output."""
     try:
-        pickle.load(sys.stdin.buffer).run(keep=folder)
+        pickle.load(sys.stdin.buffer).run(save_to=folder)
     except OSError as error:
         pickle.dump(error, sys.stdout.buffer)
 

@@ -54,8 +54,8 @@ from onethrone.harness.plan.schema import (
 )
 from onethrone.harness.runs import scheduling
 from onethrone.harness.simulator import ensembles
-from onethrone.harness.simulator.knobs import Knobs
-from onethrone.harness.simulator.run import drawn, run_value
+from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.run import draw_schedule, run_value
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.systems import mixed, registry
 from onethrone.nemesis.faults import KINDS, default_kinds
@@ -370,7 +370,7 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, s
 def simulated(plan: CampaignPlan, setting: Setting, servers: int) -> SimulatorSettings:
     """The settings of a simulated run."""
     run = run_plan(plan, HostsPlan(simulated=servers), setting, mixes_of(plan, setting)[0], 0, plan.name)
-    return msgspec.structs.replace(ensembles.of_plan(run), duration_s=plan.simulator.limit_s)
+    return msgspec.structs.replace(ensembles.settings_from_plan(run), duration_s=plan.simulator.limit_s)
 
 
 def mixes_of(plan: CampaignPlan, setting: Setting) -> tuple[str, ...]:
@@ -526,7 +526,7 @@ def _too_short(plan: CampaignPlan, setting: Setting) -> list[Problem]:
         servers = min(setting.servers)
         settings = simulated(plan, setting, servers)
         try:
-            drawn(0, servers, settings, Knobs(), run_value(0, servers, "", settings))
+            draw_schedule(0, servers, settings, SimulationParameters(), run_value(0, servers, "", settings))
         except (ScheduleError, msgspec.ValidationError, ValueError) as error:
             problems.append(Problem("simulator", f"limit_s, for setting {setting.name}", str(error)))
     return problems

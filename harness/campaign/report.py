@@ -28,7 +28,7 @@ from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.report.document import Document
 from onethrone.harness.report.formatting import duration, thousands, visible
 from onethrone.harness.results import version
-from onethrone.harness.simulator import marks
+from onethrone.harness.simulator import coverage_points
 
 BUCKETS, BUCKET_S = 96, 20.0
 """Maximum number and minimum width of the bars in the chart over time."""
@@ -62,7 +62,7 @@ def build(campaign: Path, plan: CampaignPlan, found: Night) -> dict[str, Any]:
     for world in WORLDS:
         both.add(total.coverage[world])
     kinds = plan.kinds()
-    never = coverage.never(both, kinds) | {"marks": marks.never(total.marks) if total.marks else []}
+    never = coverage.never(both, kinds) | {"marks": coverage_points.unreached(total.marks) if total.marks else []}
     hosts = _of_world(tally.by, HOSTS)
     simulated = _of_world(tally.by, SIMULATOR)
     return {
@@ -226,20 +226,20 @@ def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.CoverageStretch
     """The command that repeats a simulated run; what the command needs of it is put into a folder of the campaign."""
     if stretch.mix not in plan.mixes or all(setting.name != stretch.setting for setting in plan.settings):
         return ""
-    from onethrone.harness.simulator.inputs import INPUTS, Inputs
-    from onethrone.harness.simulator.knobs import draw_knobs
-    from onethrone.harness.simulator.run import drawn_for
+    from onethrone.harness.simulator.parameters import draw_parameters
+    from onethrone.harness.simulator.run import schedule_for_seed
+    from onethrone.harness.simulator.simulated_run import INPUTS, RunInputs
 
     folder = campaign / "slowest" / str(stretch.seed)
     if folder.is_symlink() or folder.parent.is_symlink():  # the campaign may be anybody's
         return ""
     if not (folder / INPUTS).exists():
-        knobs = draw_knobs(stretch.seed, plan.mixes[stretch.mix])
+        parameters = draw_parameters(stretch.seed, plan.mixes[stretch.mix])
         settings = simulated(plan, plan.setting(stretch.setting), stretch.servers)
-        schedule, settings = drawn_for(stretch.seed, stretch.servers, settings, knobs)
+        schedule, settings = schedule_for_seed(stretch.seed, stretch.servers, settings, parameters)
         folder.mkdir(parents=True, exist_ok=True)
         files.write_atomically(folder / "schedule.json", schedule.to_json().encode())
-        inputs = Inputs(stretch.seed, stretch.servers, "", settings, knobs)
+        inputs = RunInputs(stretch.seed, stretch.servers, "", settings, parameters)
         files.write_atomically(folder / INPUTS, msgspec.json.encode(inputs) + b"\n")
     return rerun_command(folder)
 

@@ -159,7 +159,7 @@ def _asked(
     from onethrone.harness.experiments.bisect.installer import PLACEHOLDER, Installer
     from onethrone.harness.experiments.bisect.trials import of_release
     from onethrone.harness.runs.scheduling import load_schedule
-    from onethrone.harness.simulator.source_run import broken_in
+    from onethrone.harness.simulator.source_run import broken_promises
 
     file = schedule_file(run)
     plan, _ = source_plan(None, run, hosts, given_trust(trusted, hosts, None, system))
@@ -169,7 +169,7 @@ def _asked(
     if install is not None and PLACEHOLDER not in install:
         raise UsageError(f"the command must contain {PLACEHOLDER}, as in './get {PLACEHOLDER}'", where="--install")
     names = _versions(versions, under_test, install)
-    broken = broken_in(file.with_name("results.json")) or ()
+    broken = broken_promises(file.with_name("results.json")) or ()
     if not promise and not broken:
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
     (promise, *_) = current_names([promise or broken[0]])

@@ -25,10 +25,10 @@ from onethrone.harness.cli.options import RESULTS, TRUST, dask_workers
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.explore import workers
-from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
-from onethrone.harness.explore.retelling import NAME, Retelling, keep
-from onethrone.harness.explore.search import Exploration, Place
-from onethrone.harness.explore.waiting import CONVERGENCE_MS, NEVER_MS
+from onethrone.harness.explore.convergence import CONVERGENCE_MS, NEVER_MS
+from onethrone.harness.explore.counterexample import NAME, PathRunner, save_counterexample
+from onethrone.harness.explore.search import Exploration, ShardFactory
+from onethrone.harness.explore.state_space import ExplorationBounds, StateSpace
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.simulator.sweep import ClusterGone
@@ -126,7 +126,7 @@ def explore(
             exploration = _load(resume, place, reorderings, trusted)
         else:
             bounds = ExplorationBounds(servers, crashes, partitions, epochs, writes)
-            exploration = Exploration(Ensembles(bounds, bugs.load(bug) if bug else Server, bug), place)
+            exploration = Exploration(StateSpace(bounds, bugs.load(bug) if bug else Server, bug), place)
     except (workers.ShardLost, ClusterGone) as error:
         raise HarnessError(f"the exploration cannot begin: {error}") from None
     watch = _ExplorationWatch(exploration, reorderings, until, memory_max, quiet)
@@ -145,7 +145,7 @@ def explore(
     return exit_codes.of(result["valid"])
 
 
-def _place(jobs: int, scheduler: str | None, quiet: bool) -> Place:
+def _place(jobs: int, scheduler: str | None, quiet: bool) -> ShardFactory:
     if scheduler:
         dask_workers(scheduler, quiet)
         return functools.partial(workers.on_cluster, scheduler=scheduler)
@@ -156,7 +156,7 @@ def _is_given(ctx: click.Context, name: str) -> bool:
     return ctx.get_parameter_source(name) not in (None, click.core.ParameterSource.DEFAULT)
 
 
-def _load(file: Path, place: Place, reorderings: int | None, trusted: bool) -> Exploration:
+def _load(file: Path, place: ShardFactory, reorderings: int | None, trusted: bool) -> Exploration:
     try:
         exploration = Exploration.load(file, place, trusted=trusted)
     except OSError as error:
@@ -217,7 +217,7 @@ class _ExplorationWatch:
             signals.interrupt(number, frame)
 
     def _is_broken(self, choices: list[int]) -> bool:
-        return Retelling(self.exploration.ensembles, None).retell(choices).valid is False
+        return PathRunner(self.exploration.ensembles, None).retell(choices).valid is False
 
     def _go_on(self) -> bool:
         now = time.monotonic()
@@ -281,7 +281,7 @@ def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, r
     return result
 
 
-def _command(ensembles: Ensembles) -> str:
+def _command(ensembles: StateSpace) -> str:
     words = ["onethrone", "explore"]
     for name, value in ensembles.bounds._asdict().items():
         words += [f"--{name}", str(value)]
@@ -292,7 +292,9 @@ def _keep(exploration: Exploration, results: Path) -> dict[str, Any]:
     folder = folders.create(results, NAME)
     folder.begin()
     try:
-        verdict = keep(exploration.ensembles, exploration.found or [], folder.path, _command(exploration.ensembles))
+        verdict = save_counterexample(
+            exploration.ensembles, exploration.found or [], folder.path, _command(exploration.ensembles)
+        )
     except OSError as error:
         why = f"a promise is broken, but its run cannot be kept: {error.strerror or error}"
         raise HarnessError(f"{folder.path}: {why}", remedy="Make room, and explore again.") from None

@@ -56,21 +56,21 @@ def replay(
 
     With --bug none, the first difference is where the correct core behaves differently.
     """
-    from onethrone.harness.replay.run import known_bug, replay_run
-    from onethrone.harness.replay.walk import Bound, walk
+    from onethrone.harness.replay.run import parse_bug, replay_run
+    from onethrone.harness.replay.stepper import Position, step_through
 
-    core = known_bug(bug)
+    core = parse_bug(bug)
     if step or since or until or whole:
         if server is None:
             raise UsageError("--step, --from, --until and --whole walk through one server's inputs; name it: --server")
         if as_json:
             raise UsageError("--json prints no walk; leave --step, --from, --until and --whole out")
         on_terminal = step and sys.stdin.isatty() and sys.stdout.isatty()
-        same = walk(
+        same = step_through(
             run,
             server,
-            since=Bound(since, "--from") if since else None,
-            until=Bound(until, "--until") if until else None,
+            since=Position(since, "--from") if since else None,
+            until=Position(until, "--until") if until else None,
             step=step or whole,
             whole=whole,
             bug=core,

@@ -35,7 +35,7 @@ from onethrone.nemesis import schedule as schedules
 
 if TYPE_CHECKING:
     from onethrone.harness.results.folder import RunFolder
-    from onethrone.harness.shrink import Shrunk
+    from onethrone.harness.shrink import ShrinkResult
 
 NAME = "shrunk"
 
@@ -109,7 +109,7 @@ def shrink_command(
     """
     from onethrone.harness.results import folder as folders
     from onethrone.harness.shrink import NotReproduced, shrink
-    from onethrone.harness.simulator.source_run import given
+    from onethrone.harness.simulator.source_run import load_source_run
 
     def say(text: str) -> None:
         if not quiet:
@@ -123,7 +123,7 @@ def shrink_command(
     if plan is not None:
         plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
     else:
-        was = given(run)  # what cannot be read is refused before a folder is made for it
+        was = load_source_run(run)  # what cannot be read is refused before a folder is made for it
         for difference in was.differences(was.bug if planted is None else planted):
             click.echo(f"onethrone: {run}: {difference}", err=True)
     made = None if out else folders.create(results, NAME)
@@ -142,7 +142,7 @@ def shrink_command(
                 budget_s=budget,
                 runs_max=runs_max,
                 jobs=jobs or len(os.sched_getaffinity(0)),
-                say=say,
+                log=say,
                 promise=promise,
                 bug=planted,
             )
@@ -192,17 +192,17 @@ def _has_files(folder: Path) -> bool:
     return folder.is_dir() and any(folder.iterdir())
 
 
-def _explained(shrunk: Shrunk, jobs: int) -> Explanation | None:
+def _explained(shrunk: ShrinkResult, jobs: int) -> Explanation | None:
     """Why the smallest case fails; None where the search was interrupted, or this is."""
     from onethrone.harness.simulator.branching import RunRecipe
     from onethrone.harness.simulator.explain import explain_if_possible
-    from onethrone.harness.simulator.source_run import given
+    from onethrone.harness.simulator.source_run import load_source_run
 
     if shrunk.interrupted:
         return None
     with warn_on_error(f"{shrunk.folder}: the failure cannot be explained"), contextlib.suppress(KeyboardInterrupt):
-        case = given(shrunk.folder)
-        recipe = RunRecipe(shrunk.seed, shrunk.servers, case.schedule, case.bug, case.settings, case.knobs)
+        case = load_source_run(shrunk.folder)
+        recipe = RunRecipe(shrunk.seed, shrunk.servers, case.schedule, case.bug, case.settings, case.parameters)
         return explain_if_possible(recipe, recipe.run(), shrunk.folder, jobs, shrunk.promise)
     return None
 
@@ -254,10 +254,10 @@ def _on_hosts(
     as_json: bool,
 ) -> int:
     from onethrone.harness.experiments.shrink import shrink_on_hosts
-    from onethrone.harness.simulator.source_run import broken_in
+    from onethrone.harness.simulator.source_run import broken_promises
 
     schedule = schedules.load(schedule_file(run))
-    broken = broken_in((run if run.is_dir() else run.parent) / "results.json") or ()
+    broken = broken_promises((run if run.is_dir() else run.parent) / "results.json") or ()
     if not (promise or broken):
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
     (wanted, *_) = current_names([promise or broken[0]])

@@ -25,15 +25,15 @@ from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.explanation import Explanation
 from onethrone.harness.simulator import ensembles, summary
 from onethrone.harness.simulator.branching import RunRecipe
-from onethrone.harness.simulator.catalogue import SIZES, Found, find, planted, search
+from onethrone.harness.simulator.bug_search import SIZES, CatalogueResult, find_all_bugs, find_bug, with_bug
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.guided.search import RUNS
-from onethrone.harness.simulator.knobs import Branch, draw_knobs
+from onethrone.harness.simulator.parameters import Branch, draw_parameters
 from onethrone.harness.simulator.progress import SeedsProgress
 from onethrone.harness.simulator.simulated_run import SimulatedRun
-from onethrone.harness.simulator.source_run import Given
-from onethrone.harness.simulator.source_run import given as given_by
-from onethrone.harness.simulator.sweep import Sweep, SweepSpec, SweepTally, counts_as, wilson
+from onethrone.harness.simulator.source_run import SourceRun
+from onethrone.harness.simulator.source_run import load_source_run as given_by
+from onethrone.harness.simulator.sweep import Sweep, SweepSpec, SweepTally, classify, wilson
 from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
 
 KEPT_MAX = 10
@@ -132,16 +132,16 @@ def simulate_command(
     guided = None if how is None else how == "guided"
     _check_guided(guided, seed, schedule)
     schedule = folders.resolve(schedule) if schedule is not None else None  # the first run that is kept moves `latest`
-    given = given_by(schedule) if schedule is not None else Given()
+    given = given_by(schedule) if schedule is not None else SourceRun()
     if seed is None and not many:
         seed = given.seed
     settings = given.settings
     if observers is not None:
         settings = msgspec.structs.replace(settings, observers=observers, swarm=False)
     if groups is not None:
-        settings = msgspec.structs.replace(settings, groups=ensembles.groups(groups))
+        settings = msgspec.structs.replace(settings, groups=ensembles.parse_groups(groups))
     if weights is not None:
-        settings = msgspec.structs.replace(settings, weights=ensembles.weights(weights))
+        settings = msgspec.structs.replace(settings, weights=ensembles.parse_weights(weights))
     if time_limit is not None:
         settings = msgspec.structs.replace(settings, duration_s=time_limit)
     spec = SweepSpec(
@@ -151,16 +151,16 @@ def simulate_command(
         settings,
         bool(guided),
     )
-    ensembles.check(spec.servers, settings)
+    ensembles.check_ensemble(spec.servers, settings)
     check_bug(spec.bug, "", "all")
     for difference in given.differences(spec.bug):
         click.echo(f"onethrone: {schedule}: {difference}", err=True)
     if spec.bug == "all" and (seed is not None or until is not None or scheduler):
         raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
     if spec.bug not in ("", "all") and seed is None:
-        spec = planted(spec, spec.bug, guided)
+        spec = with_bug(spec, spec.bug, guided)
     workers = jobs or len(os.sched_getaffinity(0))
-    keeper = _Keeper(spec, given, results, name, schedule, ensembles.branches(branches or ""), workers * explain)
+    keeper = _Keeper(spec, given, results, name, schedule, ensembles.parse_branches(branches or ""), workers * explain)
     try:
         if seed is not None:
             return _one(keeper, keeper.recipe(seed), as_json)
@@ -170,7 +170,7 @@ def simulate_command(
             return _one_bug(keeper, sizes, progress, as_json)
         if spec.bug == "all":
             numbers = range(SEED_MAX) if seeds is None else _seeds(seeds)
-            found = search(spec, numbers, workers, progress.log, sizes, guided)
+            found = find_all_bugs(spec, numbers, workers, progress.log, sizes, guided)
             click.echo(json.dumps(found.to_json()) if as_json else found.summary)
             return exit_codes.of(found.valid)
         return _many(keeper, given, seeds, until, workers, scheduler or "", progress, as_json)
@@ -199,10 +199,10 @@ def _one_bug(keeper: _Keeper, sizes: Sequence[int], progress: SeedsProgress, as_
     keeper.check_place()
     if keeper.spec.guided:
         progress.log(f"looking for {keeper.spec.bug} by guided search; this may take a few minutes")
-    found = find(keeper.spec, range(SEED_MAX), sizes)
+    found = find_bug(keeper.spec, range(SEED_MAX), sizes)
     if found.recipe is None:
         text = f"{found.bug} broke no {found.promise} in {plural(found.runs, 'run')}, {found.took_s:.1f} s of a core"
-        click.echo(json.dumps(Found((found,)).to_json()) if as_json else text)
+        click.echo(json.dumps(CatalogueResult((found,)).to_json()) if as_json else text)
         return exit_codes.of("unknown")
     progress.log(f"{found.in_words} of a core")
     keeper.spec = keeper.spec._replace(servers=found.servers)
@@ -253,7 +253,7 @@ class _Keeper:
     def __init__(
         self,
         spec: SweepSpec,
-        given: Given,
+        given: SourceRun,
         results: Path,
         name: str,
         schedule_path: Path | None,
@@ -286,19 +286,19 @@ class _Keeper:
         folder = folders.create(self._results, self._name)
         with folder.in_progress():
             try:
-                run = recipe.run(keep=folder.path)
+                run = recipe.run(save_to=folder.path)
             except OSError as error:
                 raise HarnessError(f"{folder.path}: the run cannot be kept: {error.strerror or error}") from None
         return run, folder.path
 
     def recipe(self, seed: int) -> RunRecipe:
         spec = self.spec
-        knobs = self._given.knobs_of(seed)
+        parameters = self._given.parameters_for(seed)
         if self._branches:
-            knobs = knobs or draw_knobs(seed)
-            earlier = (branch for branch in knobs.branches or () if branch.at <= self._branches[0].at)
-            knobs = msgspec.structs.replace(knobs, branches=(*earlier, *self._branches))
-        return RunRecipe(seed, spec.servers, spec.schedule, spec.bug, spec.settings, knobs)
+            parameters = parameters or draw_parameters(seed)
+            earlier = (branch for branch in parameters.branches or () if branch.at <= self._branches[0].at)
+            parameters = msgspec.structs.replace(parameters, branches=(*earlier, *self._branches))
+        return RunRecipe(seed, spec.servers, spec.schedule, spec.bug, spec.settings, parameters)
 
     def explain(self, recipe: RunRecipe, run: SimulatedRun, folder: Path) -> Explanation | None:
         """Why a kept run failed; None: it did not, or nobody wants to know."""
@@ -310,12 +310,12 @@ class _Keeper:
 
     def command(self, seed: int, folder: Path | None) -> str:
         """What repeats the seed.  A run that a guided search found is repeated from its folder, if it has one."""
-        from onethrone.harness.simulator.repeat import command
+        from onethrone.harness.simulator.repeat import repeat_command
 
         spec, given, path = self.spec, self._given, self._schedule_path
         if spec.guided and folder is not None:
             return rerun_command(folder)
-        return command(
+        return repeat_command(
             seed, spec.servers, spec.bug, spec.settings, path, given.settings, given.bug, self._branches, spec.guided
         )
 
@@ -325,7 +325,7 @@ class _Keeper:
 
 def _many(
     keeper: _Keeper,
-    given: Given,
+    given: SourceRun,
     seeds: str | None,
     until: float | None,
     workers: int,
@@ -352,7 +352,7 @@ def _many(
         progress.end()
     kept = _keep_failing(keeper, tally)
     result = _result(keeper, given, tally, kept, workers)
-    click.echo(json.dumps(result) if as_json else summary.in_words(result))
+    click.echo(json.dumps(result) if as_json else summary._format_sweep(result))
     return exit_codes.of(tally.valid)
 
 
@@ -370,15 +370,17 @@ def _keep_failing(keeper: _Keeper, tally: SweepTally) -> dict[int, Path]:
         if not kept:  # one explanation takes as long as a hundred seeds
             keeper.explain(recipe, run, folder)
         kept[ended.seed] = folder
-        if counts_as(run)[1] != ended.summary:
+        if classify(run)[1] != ended.summary:
             tally.troubles.append(
                 f"seed {ended.seed} ended otherwise when it was run again: the simulator is not deterministic"
             )
     return kept
 
 
-def _result(keeper: _Keeper, given: Given, tally: SweepTally, kept: dict[int, Path], workers: int) -> dict[str, Any]:
-    from onethrone.harness.simulator import marks
+def _result(
+    keeper: _Keeper, given: SourceRun, tally: SweepTally, kept: dict[int, Path], workers: int
+) -> dict[str, Any]:
+    from onethrone.harness.simulator import coverage_points
 
     spec = keeper.spec
     runs = tally.runs
@@ -393,7 +395,7 @@ def _result(keeper: _Keeper, given: Given, tally: SweepTally, kept: dict[int, Pa
         }
     return {
         "valid": tally.valid,
-        "summary": summary.summary(tally),
+        "summary": summary._summary(tally),
         "seeds": runs,
         "runs": tally.simulations,
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
@@ -416,7 +418,7 @@ def _result(keeper: _Keeper, given: Given, tally: SweepTally, kept: dict[int, Pa
         "canary": {"runs": tally.canary_runs, "found": tally.canary_found},
         "troubles": tally.troubles,
         "reached": dict(sorted(tally.reached.items())),
-        "never_reached": marks.never(tally.reached),
+        "never_reached": coverage_points.unreached(tally.reached),
         "workers": workers,
         "deaths_of_workers": tally.deaths,
         "simulated_s": round(tally.seconds, 1),

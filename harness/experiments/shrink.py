@@ -33,7 +33,7 @@ from onethrone.harness.runs.run import execute
 from onethrone.harness.runs.scheduling import over_limits
 from onethrone.harness.shrink.run import NotReproduced
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.nemesis.schedule import Schedule
 
 PLAN, SCHEDULE, TRYING = "plan.toml", "schedule.json", "trying.json"
@@ -166,7 +166,7 @@ def shrink_on_hosts(
     fails = HostTrials(
         plan, promise, out, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, say=say
     )
-    case = Case(schedule, (0,), Knobs())
+    case = Case(schedule, (0,), SimulationParameters())
     try:
         reproduced = bool(fails(case))
     except BudgetSpent:

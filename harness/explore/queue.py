@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Iterator
 from typing import IO
 
-from onethrone.harness.explore.ensemble import State
+from onethrone.harness.explore.state_space import State
 
 IN_MEMORY = 5_000
 """Maximum number of states that a queue holds in memory at either end."""

@@ -28,9 +28,9 @@ from typing import IO, Any, NamedTuple
 
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files, origin
-from onethrone.harness.explore.ensemble import USUAL, Ensembles, State
-from onethrone.harness.explore.shard import ASKED_MAX, SHARED, Holding, Mail, Shard, Suspicion, memory, version
-from onethrone.harness.explore.waiting import CONVERGENCE_MS, NEVER_MS, STEPS_MAX, follow
+from onethrone.harness.explore.convergence import CONVERGENCE_MS, NEVER_MS, STEPS_MAX, wait_for_leader
+from onethrone.harness.explore.shard import ASKED_MAX, SHARED, Mail, Shard, ShardStats, Suspect, memory, version
+from onethrone.harness.explore.state_space import USUAL, State, StateSpace
 from onethrone.harness.explore.workers import Shards, in_this_process
 
 ROUND = 1_000
@@ -40,8 +40,8 @@ _SAMPLED_EVERY = 64
 _DIGEST_BYTES = hashlib.sha256().digest_size
 
 Confirm = Callable[[list[int]], bool]
-"""Is given the choices of a way that looks wrong, for `Ensembles.way`; says whether it broke a promise."""
-Place = Callable[[Ensembles], Shards]
+"""Is given the choices of a way that looks wrong, for `StateSpace.way`; says whether it broke a promise."""
+ShardFactory = Callable[[StateSpace], Shards]
 """Makes the shards: see `harness.explore.workers`."""
 
 _SAVED = (
@@ -63,7 +63,7 @@ class Level(NamedTuple):
 class Exploration:
     """A search through the states of `ensembles`, and how far it is.  `close` it.  Its methods raise ShardLost."""
 
-    def __init__(self, ensembles: Ensembles, place: Place = in_this_process) -> None:
+    def __init__(self, ensembles: StateSpace, place: ShardFactory = in_this_process) -> None:
         self.ensembles = ensembles
         self.longest_ms = 0
         """The longest that any majority had no leader, when nothing more went wrong."""
@@ -86,7 +86,7 @@ class Exploration:
         """One for each number of reorderings that was explored."""
         self.found: list[int] | None = None
         """The choices that lead to a broken promise."""
-        self._held = Holding(0, 0, 0, 0, 0, 0, 0.0)
+        self._held = ShardStats(0, 0, 0, 0, 0, 0, 0.0)
         self._shards = place(ensembles)
 
     def close(self) -> None:
@@ -165,8 +165,8 @@ class Exploration:
                 if self.found is None:
                     self._judge(self._way_to(suspicion)[0] + [USUAL] * suspicion.usual_steps, confirm)
 
-    def _count(self, holdings: list[Holding]) -> None:
-        self._held = Holding._make(map(sum, zip(*holdings, strict=True)))
+    def _count(self, holdings: list[ShardStats]) -> None:
+        self._held = ShardStats._make(map(sum, zip(*holdings, strict=True)))
         self.seconds += holdings[0].seconds if self._shards.here else self._held.seconds
 
     def _judge(self, choices: list[int], confirm: Confirm) -> None:
@@ -189,8 +189,8 @@ class Exploration:
                 self._judge_wait(endless, confirm)
 
     def _judge_wait(self, fingerprint: int, confirm: Confirm) -> None:
-        choices, state = self._way_to(Suspicion(fingerprint))
-        self._judge(choices + [USUAL] * follow(self.ensembles, state)[1], confirm)
+        choices, state = self._way_to(Suspect(fingerprint))
+        self._judge(choices + [USUAL] * wait_for_leader(self.ensembles, state)[1], confirm)
 
     def _slowest(self) -> tuple[int, int]:
         """Of the states whose wait for a leader was not known: the longest wait, in ms, and its state."""
@@ -203,7 +203,7 @@ class Exploration:
         endless = [state for state in shards.all(Shard.give_up, None) if state is not None]
         return (NEVER_MS, endless[0]) if endless else longest
 
-    def _way_to(self, suspicion: Suspicion) -> tuple[list[int], State]:
+    def _way_to(self, suspicion: Suspect) -> tuple[list[int], State]:
         """The choices that lead there from the first state, and the state that they end in."""
         state = self.ensembles.first().state
         back, first = [suspicion.state], hash(state)
@@ -244,7 +244,7 @@ class Exploration:
             making.unlink(missing_ok=True)
 
     @staticmethod
-    def load(path: Path, place: Place = in_this_process, *, trusted: bool = False) -> Exploration:
+    def load(path: Path, place: ShardFactory = in_this_process, *, trusted: bool = False) -> Exploration:
         """Raises OSError, and UsageError for a file of another version, or of another user unless it is `trusted`."""
         with files.open_file(path, buffering=-1) as file:
             begin = _begin()

@@ -26,9 +26,9 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from onethrone.harness.explore.ensemble import SETTINGS, Ensembles, State, Way
+from onethrone.harness.explore.convergence import NEVER_MS, elapsed_ms, steps_to_failure, wait_for_leader
 from onethrone.harness.explore.queue import IN_MEMORY, StateQueue
-from onethrone.harness.explore.waiting import NEVER_MS, follow, passed_ms, trouble_after
+from onethrone.harness.explore.state_space import SETTINGS, State, StateSpace, Transition
 from onethrone.node.agent.agent import code_version
 
 ASKED_MAX = 20_000
@@ -47,7 +47,7 @@ SHARED = "shared"
 _TABLES, _QUEUES = ("parents", "waits_ms", "usual", "asleep"), ("now", "next", "later")
 
 
-class Suspicion(NamedTuple):
+class Suspect(NamedTuple):
     """A state that looks wrong, or the way from it to another one; both are fingerprints."""
 
     state: int
@@ -56,19 +56,19 @@ class Suspicion(NamedTuple):
     """It shows only after so many more."""
 
 
-class Looked(NamedTuple):
+class RoundResult(NamedTuple):
     """What a shard found in one round."""
 
     mail: Mail
     news: bytes
     """States and steps of single servers, for all other shards."""
-    suspicions: list[Suspicion]
+    suspicions: list[Suspect]
     transitions: int
     settled: int
     beyond: int
 
 
-class Holding(NamedTuple):
+class ShardStats(NamedTuple):
     """How much a shard holds: states, those in each of its queues, and bytes of its process.  `headroom` is how
     many more bytes it may take until the search can next be stopped and saved.  `seconds` is the processor time that
     this process took since the last one."""
@@ -85,7 +85,7 @@ class Holding(NamedTuple):
 class Shard:
     """Number `index` of `count`.  Each public method takes one argument, and all of it can be pickled."""
 
-    def __init__(self, ensembles: Ensembles, index: int, count: int) -> None:
+    def __init__(self, ensembles: StateSpace, index: int, count: int) -> None:
         self.ensembles, self.index, self.count = ensembles, index, count
         self.parents: dict[int, int] = {}
         """For each state that was seen, the one before it.  The first state is its own."""
@@ -113,13 +113,13 @@ class Shard:
 
     # ---- the search ------------------------------------------------------------------------------------------------
 
-    def begin(self, _: None) -> Holding:
+    def begin(self, _: None) -> ShardStats:
         first = self.ensembles.first().state
         if hash(first) % self.count == self.index:
             self._reach([(hash(first), hash(first), None, first)])
         return self.holding(None)
 
-    def look(self, task: tuple[int, bool]) -> Looked:
+    def look(self, task: tuple[int, bool]) -> RoundResult:
         """Looks at up to so many states of `now`: for their reorderings, or for their other ways."""
         count, reordering = task
         ensembles, shards = self.ensembles, self.count
@@ -131,24 +131,24 @@ class Shard:
                 ways = ensembles.reordered(state, asleep)
             else:
                 if ensembles.bounds.writes and ensembles.differ(state):
-                    suspicions.append(Suspicion(fingerprint))
+                    suspicions.append(Suspect(fingerprint))
                 ways = self._in_order(fingerprint, state)
                 if not ways and ensembles.settled(state):
                     settled += 1
-                    if steps := trouble_after(ensembles, state):
-                        suspicions.append(Suspicion(fingerprint, None, steps))
+                    if steps := steps_to_failure(ensembles, state):
+                        suspicions.append(Suspect(fingerprint, None, steps))
             for way in ways:
                 to = hash(way.state)
                 reached[to % shards].append((to, fingerprint, way.asleep if reordering else None, way.state))
                 if way.wrong:
-                    suspicions.append(Suspicion(fingerprint, to))
+                    suspicions.append(Suspect(fingerprint, to))
         transitions = sum(map(len, reached))
         self._reach(reached[self.index])
         reached[self.index] = []
         mail = [marshal.dumps(packet) for packet in reached]
-        return Looked(mail, self._news(), suspicions, transitions, settled, ensembles.beyond - beyond)
+        return RoundResult(mail, self._news(), suspicions, transitions, settled, ensembles.beyond - beyond)
 
-    def _in_order(self, fingerprint: int, state: State) -> list[Way]:
+    def _in_order(self, fingerprint: int, state: State) -> list[Transition]:
         asleep = self.asleep.pop(fingerprint, 0)
         if self.ensembles.settled(state):
             return []
@@ -158,9 +158,9 @@ class Shard:
         if not self.ensembles.lacks_leader(state):
             return ways
         if ways and ways[0].usual:
-            self.usual[fingerprint] = (hash(ways[0].state), passed_ms(ways[0]))
+            self.usual[fingerprint] = (hash(ways[0].state), elapsed_ms(ways[0]))
         else:  # it leads out of the bounds
-            self.usual[fingerprint] = (None, follow(self.ensembles, state)[0])
+            self.usual[fingerprint] = (None, wait_for_leader(self.ensembles, state)[0])
         return ways
 
     def _reach(self, reached: list[tuple[int, int, int | None, State]]) -> None:
@@ -185,7 +185,7 @@ class Shard:
             table.update(entries)
         self._shared = [len(table) for table in self.ensembles.steps.tables]
 
-    def receive(self, delivery: tuple[Mail, list[bytes]]) -> Holding:
+    def receive(self, delivery: tuple[Mail, list[bytes]]) -> ShardStats:
         """Takes the mail of a round, and the other shards' news."""
         mail, news = delivery
         for packet in news:
@@ -194,17 +194,17 @@ class Shard:
             self._reach(marshal.loads(packet))
         return self.holding(None)
 
-    def go_on_with(self, queue: str) -> Holding:
+    def go_on_with(self, queue: str) -> ShardStats:
         """`now` is done, and the queue of this name takes its place."""
         self.now.close()
         self.now = getattr(self, queue)
         setattr(self, queue, StateQueue())
         return self.holding(None)
 
-    def holding(self, _: None) -> Holding:
+    def holding(self, _: None) -> ShardStats:
         before_s, self._clock_s = self._clock_s, time.process_time()
         queues = len(self.now), len(self.next), len(self.later)
-        return Holding(len(self.parents), *queues, memory(), self._headroom(), self._clock_s - before_s)
+        return ShardStats(len(self.parents), *queues, memory(), self._headroom(), self._clock_s - before_s)
 
     def _headroom(self) -> int:
         """A full table is copied to one of twice its size, and working out the waits fills one as large as `usual`."""
@@ -219,7 +219,7 @@ class Shard:
     def sample(self, _: None) -> int | None:
         """One of the next few states from which no leader comes, if there is one."""
         for fingerprint, _asleep, state in islice(chain.from_iterable(self.now.pieces()), SAMPLE):
-            if follow(self.ensembles, state)[0] == NEVER_MS:
+            if wait_for_leader(self.ensembles, state)[0] == NEVER_MS:
                 return fingerprint
         return None
 

@@ -20,8 +20,8 @@ from typing import Any, TypeVar
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import signals
-from onethrone.harness.explore.ensemble import Ensembles
 from onethrone.harness.explore.shard import Shard, version
+from onethrone.harness.explore.state_space import StateSpace
 from onethrone.harness.simulator.sweep import connect
 
 CALL_S = 600.0
@@ -81,7 +81,7 @@ def _losses() -> Iterator[None]:
         raise ShardLost(why if error.errno else _OUT_OF_REACH) from None
 
 
-def in_this_process(ensembles: Ensembles, count: int = 1) -> Shards:
+def in_this_process(ensembles: StateSpace, count: int = 1) -> Shards:
     """They take turns, so more than one is of use only to tests."""
     shards = [Shard(ensembles.anew() if count > 1 else ensembles, index, count) for index in range(count)]
 
@@ -95,7 +95,7 @@ def in_this_process(ensembles: Ensembles, count: int = 1) -> Shards:
     return Shards([call_of(shard) for shard in shards], close, here=True)
 
 
-def in_processes(ensembles: Ensembles, count: int) -> Shards:
+def in_processes(ensembles: StateSpace, count: int) -> Shards:
     """Raises ShardLost.
 
     Each has a socket of its own, whose end shows a death.  A pool of `concurrent.futures` would wait for ever for the
@@ -109,7 +109,7 @@ def in_processes(ensembles: Ensembles, count: int) -> Shards:
         return Shards(calls, stack.pop_all().close)
 
 
-def _call_of_process(stack: contextlib.ExitStack, shard: tuple[Ensembles, int, int]) -> Call:
+def _call_of_process(stack: contextlib.ExitStack, shard: tuple[StateSpace, int, int]) -> Call:
     """The process has a session of its own, so Ctrl-C does not reach it: the search needs it to save its states."""
     ours, theirs = socket.socketpair()
     stack.enter_context(ours).settimeout(CALL_S)
@@ -149,7 +149,7 @@ def serve() -> None:
             ours.sendall(pickle.dumps(answer))
 
 
-def on_cluster(ensembles: Ensembles, scheduler: str) -> Shards:
+def on_cluster(ensembles: StateSpace, scheduler: str) -> Shards:
     """One shard on each worker.  Raises ClusterGone, ShardLost, and UsageError if a worker has other code."""
     client = connect(scheduler)
     with contextlib.ExitStack() as undo, _losses():

@@ -12,7 +12,7 @@ so each `Send`.  A connection is two numbers, one at either end, and no journal 
     TCP loses nothing in between.  Who the peer is, the first message says (an introduction, FOLLOWERINFO).
 2.  So the k-th message received on a connection is the k-th that was sent on it, in each direction.  What was sent
     after the last that was received never arrived: lost with the connection, or the receiver stopped too early.
-3.  Times are the run's: a server's own clock, mapped by the transitions that the history has (`server.Times`).  Where
+3.  Times are the run's: a server's own clock, mapped by the transitions that the history has (`server.ClockMap`).  Where
     that puts an arrival before its sending, the arrival is moved to the sending.
 
 What cannot be known:
@@ -38,8 +38,8 @@ from typing import NamedTuple
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.replay.run import journals, recorded
-from onethrone.harness.replay.server import JOURNAL, Moment, Records, Times, replay_host
+from onethrone.harness.replay.run import journals, read_history
+from onethrone.harness.replay.server import JOURNAL, ClockMap, RecordedTransitions, ReplayedStep, replay_host
 from onethrone.node.agent.journal import JournalStep, Start
 from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import Accepted, Connected, Dial, Lost, Received, Send
@@ -151,7 +151,7 @@ def exchange(run: Path) -> Exchange:
             remedy=f"The limit is {JOURNALS_BYTES_MAX // 1_000_000} MB. "
             "To read one journal of any size, use onethrone replay RUN --server HOST.",
         )
-    history, ensemble, states, complete, _ = recorded(run)
+    history, ensemble, states, complete, _ = read_history(run)
     if history is None:
         raise UsageError("there is no history, so the messages have no times", where=str(run))
     found = Exchange(hosts)
@@ -162,7 +162,7 @@ def exchange(run: Path) -> Exchange:
     for host in hosts:
         heard = _Heard(host, names, said)
         replayed = replay_host(
-            run, host, [Records("history.jsonl", states.get(host, []), holes=not complete)], None, heard
+            run, host, [RecordedTransitions("history.jsonl", states.get(host, []), holes=not complete)], None, heard
         )
         heard.timed(replayed.times)
         ends += heard.ends
@@ -239,7 +239,7 @@ class _Heard:
         self._names, self._said = names, said
         self._here: dict[int, _ConnectionEnd] = {}
 
-    def __call__(self, seen: Moment) -> None:
+    def __call__(self, seen: ReplayedStep) -> None:
         now = self.now = seen.entry.now
         line = self.line = seen.line
         if isinstance(seen.entry, Start):
@@ -279,7 +279,7 @@ class _Heard:
         for end in self._here.values():
             end.cut = True
 
-    def timed(self, times: Times) -> None:
+    def timed(self, times: ClockMap) -> None:
         """Puts run times in the place of the server's own."""
         for end in self.ends:
             since = times.at(end.line, end.since)

@@ -22,7 +22,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.replay.server import JOURNAL, Difference, Records, Replayed, replay_host
+from onethrone.harness.replay.server import JOURNAL, Difference, RecordedTransitions, ServerReplay, replay_host
 from onethrone.nemesis.formatting import join_names
 from onethrone.node.agent import agent
 
@@ -34,7 +34,7 @@ class Replay:
     """How a run fared."""
 
     run: Path
-    servers: list[Replayed]
+    servers: list[ServerReplay]
     missing: list[str]
     """Hosts of the ensemble whose journal is not there."""
     notes: list[str]
@@ -128,7 +128,7 @@ class Replay:
 def replay_run(run: Path, only: str | None = None, bug: str | None = None) -> Replay:
     """All journals of the run's folder (or those of one host).  Raises UsageError."""
     hosts = journals(run, only)
-    history, ensemble, states, complete, notes = recorded(run)
+    history, ensemble, states, complete, notes = read_history(run)
     silent = [host for host in ensemble if host not in hosts] if only is None else []
     systems = {host: about["system"] for host, about in ensemble.items() if about.get("system")}
     journaling = {systems.get(host) for host in hosts}
@@ -138,9 +138,9 @@ def replay_run(run: Path, only: str | None = None, bug: str | None = None) -> Re
         records = []
         events = _events(run / host / EVENTS)
         if events is not None:
-            records.append(Records(f"{host}/{EVENTS}", [(value, None) for value in events]))
+            records.append(RecordedTransitions(f"{host}/{EVENTS}", [(value, None) for value in events]))
         if history is not None:
-            records.append(Records("history.jsonl", states.get(host, []), holes=not complete))
+            records.append(RecordedTransitions("history.jsonl", states.get(host, []), holes=not complete))
         servers.append(replay_host(run, host, records, bug))
     replay = Replay(run, servers, [host for host in silent if host not in without], notes, without)
     if others := set().union(*(server.codes for server in servers)) - {agent.code_version(), ""}:
@@ -171,7 +171,7 @@ def journals(run: Path, only: str | None = None) -> list[str]:
 States = dict[str, list[tuple[Any, Op | None]]]
 
 
-def recorded(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], States, bool, list[str]]:
+def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], States, bool, list[str]]:
     """The history, its ensemble as the op `run` has it, the states of each host in it, whether no host's reports are
     missing from it, and notes.  Raises UsageError."""
     if not (run / "history.jsonl").exists():
@@ -236,7 +236,7 @@ def _events(path: Path) -> list[Any] | None:
 
 def _judge_again(replay: Replay, history: History) -> None:
     try:
-        recorded = check(history.path)
+        read_history = check(history.path)
     except HistoryError as error:
         raise UsageError(str(error), remedy="Put the run's history back, or remove the file.") from None
     repeated = {index: value for server in replay.servers for index, value in server.repeated.items()}
@@ -249,10 +249,10 @@ def _judge_again(replay: Replay, history: History) -> None:
     if routing.run is None:
         return
     replay.verdict = build_verdict(routing, history, history)
-    replay.verdict_same = replay.verdict.to_dict()["results"] == recorded.to_dict()["results"]
+    replay.verdict_same = replay.verdict.to_dict()["results"] == read_history.to_dict()["results"]
 
 
-def known_bug(name: str | None) -> str | None:
+def parse_bug(name: str | None) -> str | None:
     """The name of a core for `bug`: "none" is the correct one.  Raises UsageError."""
     if name is not None:
         check_bug(name, "none")

@@ -76,7 +76,7 @@ class Difference:
         return shown
 
 
-class Times:
+class ClockMap:
     """Maps a server's own clock to run time, by the transitions whose run time the history has.
 
     A clock that a fault bent in the middle of a life is followed from transition to transition.
@@ -108,7 +108,7 @@ class Times:
 
 
 @dataclass
-class Replayed:
+class ServerReplay:
     """How one server's journal fared."""
 
     host: str
@@ -126,7 +126,7 @@ class Replayed:
     """Digests of the programs that wrote it."""
     repeated: dict[int, Any] = field(default_factory=dict)
     """By the index of a `state` op of the history: the value that came out again."""
-    times: Times = field(default_factory=Times)
+    times: ClockMap = field(default_factory=ClockMap)
 
     @property
     def same(self) -> bool:
@@ -183,7 +183,7 @@ class _Entries(Iterator[Entry]):
         return isinstance(self._next, Start) or self._next is None
 
 
-class Records:
+class RecordedTransitions:
     """The transitions that a file recorded of one server: they must come out again, in their order."""
 
     def __init__(self, name: str, states: list[tuple[Any, Op | None]], *, holes: bool = False) -> None:
@@ -215,7 +215,7 @@ class Records:
 
 
 @dataclass
-class Moment:
+class ReplayedStep:
     """One input of a server, repeated: the server is as it was after it."""
 
     line: int
@@ -226,13 +226,13 @@ class Moment:
     ends_a_life: bool
 
 
-def moments(
+def replay_steps(
     path: Path,
     bug: str | None = None,
     *,
     until: Callable[[int, Entry], bool] = lambda line, entry: False,
     note: Callable[[str], None] = lambda text: None,
-) -> Iterator[Moment]:
+) -> Iterator[ReplayedStep]:
     """A journal's inputs, repeated one at a time, as long as they are not past `until`.
 
     `bug` puts another core in the place of the one that ran ("" is the correct one).  Raises JournalError, with file
@@ -259,21 +259,21 @@ def moments(
         if isinstance(entry, Start) or names is None:
             names = describe.PeerNames(begun[-1])
         names.refresh()
-        yield Moment(entries.line, entry, effects, begun[-1], names, entries.ends_a_life)
+        yield ReplayedStep(entries.line, entry, effects, begun[-1], names, entries.ends_a_life)
 
 
 def replay_host(
     folder: Path,
     host: str,
-    records: list[Records],
+    records: list[RecordedTransitions],
     bug: str | None = None,
-    look: Callable[[Moment], None] = lambda seen: None,
-) -> Replayed:
+    look: Callable[[ReplayedStep], None] = lambda seen: None,
+) -> ServerReplay:
     """One server's journal, held against the records.  `look` is shown every moment that came out the same."""
-    result = Replayed(host)
+    result = ServerReplay(host)
     path = folder / host / JOURNAL
-    seen: Moment | None = None
-    walk = moments(path, bug, note=result.notes.append)
+    seen: ReplayedStep | None = None
+    walk = replay_steps(path, bug, note=result.notes.append)
     while True:
         try:
             seen = next(walk)
@@ -318,7 +318,7 @@ def replay_host(
     return result
 
 
-def _left_over(last: Moment, records: list[Records], result: Replayed) -> Difference | None:
+def _left_over(last: ReplayedStep, records: list[RecordedTransitions], result: ServerReplay) -> Difference | None:
     for record in records:
         if record.next is not None:
             what = f"a transition of {record.name} never came out"
@@ -334,7 +334,7 @@ def _recorded_transition(value: Any) -> str:
         return "one with a field that is not of the kind that belongs there"
 
 
-def _effects_differ(path: Path, seen: Moment, result: Replayed) -> Difference | None:
+def _effects_differ(path: Path, seen: ReplayedStep, result: ServerReplay) -> Difference | None:
     if digest(seen.effects) == seen.entry.effects:
         return None
     recorded = _recorded_effects(path, seen)
@@ -342,10 +342,10 @@ def _effects_differ(path: Path, seen: Moment, result: Replayed) -> Difference | 
     return _difference(seen, result, "the effects differ", recorded, repeated)
 
 
-def _recorded_effects(path: Path, differs: Moment) -> list[str]:
+def _recorded_effects(path: Path, differs: ReplayedStep) -> list[str]:
     """What the recorded core answered.  A journal has but its digest; the core itself, if it is at hand, the words."""
     try:
-        for seen in moments(path):
+        for seen in replay_steps(path):
             if seen.line == differs.line:
                 if digest(seen.effects) == seen.entry.effects:
                     return [describe.effect(effect, seen.names, seen.entry.now) for effect in seen.effects]
@@ -355,7 +355,9 @@ def _recorded_effects(path: Path, differs: Moment) -> list[str]:
     return [f"effects with the digest {differs.entry.effects}; which they were, the journal does not say"]
 
 
-def _transitions_differ(seen: Moment, records: list[Records], result: Replayed) -> Difference | None:
+def _transitions_differ(
+    seen: ReplayedStep, records: list[RecordedTransitions], result: ServerReplay
+) -> Difference | None:
     for effect in seen.effects:
         if not isinstance(effect, Report):
             continue
@@ -379,20 +381,22 @@ def _transitions_differ(seen: Moment, records: list[Records], result: Replayed) 
     return None
 
 
-def _difference(seen: Moment, result: Replayed, what: str, recorded: list[str], repeated: list[str]) -> Difference:
+def _difference(
+    seen: ReplayedStep, result: ServerReplay, what: str, recorded: list[str], repeated: list[str]
+) -> Difference:
     time = result.times.at(seen.line, seen.entry.now)
     return Difference(
         result.host,
         seen.line,
         None if time is None else round(time / 1e9, 3),
-        input_in_words(seen),
+        describe_input(seen),
         what,
         recorded,
         repeated,
     )
 
 
-def input_in_words(seen: Moment) -> str:
+def describe_input(seen: ReplayedStep) -> str:
     if isinstance(seen.entry, JournalStep):
         return describe.event(seen.entry.event, seen.names)
     bug = f" with the bug {seen.entry.bug}" if seen.entry.bug else ""

@@ -18,7 +18,7 @@ PASSING = "passing"
 
 
 class TurningPoint(msgspec.Struct, frozen=True):
-    """When the failure became inevitable (`harness.simulator.turning_point`)."""
+    """When the failure became inevitable (`harness.simulator.explain`)."""
 
     promise: str
     seeds: int
@@ -42,7 +42,7 @@ class TurningPoint(msgspec.Struct, frozen=True):
 
 
 class FirstDifference(msgspec.Struct, frozen=True):
-    """The first difference from the nearest run that passes (`harness.simulator.passing_run`).
+    """The first difference from the nearest run that passes (`harness.simulator.explain`).
 
     Where a server reports nothing more on one side, there is no op.
     """

@@ -11,6 +11,6 @@ narrative   what happened, in words
 emitted     the pytest file
 """
 
-from onethrone.harness.shrink.run import NotReproduced, Shrunk, shrink
+from onethrone.harness.shrink.run import NotReproduced, ShrinkResult, shrink
 
-__all__ = ["NotReproduced", "Shrunk", "shrink"]
+__all__ = ["NotReproduced", "ShrinkResult", "shrink"]

@@ -1,6 +1,6 @@
 """A failing case as a file: everything that its run is a function of, in JSON that a person can read.
 
-    {"bug": "half-quorum", "promise": "evidence", "seed": 3, "servers": 3, "settings": {...}, "knobs": {...},
+    {"bug": "half-quorum", "promise": "evidence", "seed": 3, "servers": 3, "settings": {...}, "parameters": {...},
      "schedule": {"schema": 1, ..., "faults": [
       {"id": "f4", ...}
      ]}}
@@ -19,14 +19,14 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
-from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings, with_current_keys
 from onethrone.nemesis.schedule import Schedule, ScheduleError
 from onethrone.nemesis.schedule import parse as parse_schedule
 
 
-class Kept(msgspec.Struct, frozen=True):
+class SavedCase(msgspec.Struct, frozen=True):
     """One failing case.  `servers` counts observers, too."""
 
     bug: str
@@ -34,10 +34,10 @@ class Kept(msgspec.Struct, frozen=True):
     seed: int
     servers: int
     settings: SimulatorSettings
-    knobs: Knobs
+    parameters: SimulationParameters
     schedule: Schedule
 
-    def run(self, bug: str | None = None, keep: Path | None = None) -> SimulatedRun:
+    def run(self, bug: str | None = None, save_to: Path | None = None) -> SimulatedRun:
         """The run, once more; `bug` in place of its own ("" is the correct server).  KeyError: there is no such bug."""
         return simulate(
             self.seed,
@@ -45,19 +45,19 @@ class Kept(msgspec.Struct, frozen=True):
             schedule=self.schedule,
             bug=self.bug if bug is None else bug,
             settings=self.settings,
-            knobs=self.knobs,
-            keep=keep,
+            parameters=self.parameters,
+            save_to=save_to,
         )
 
     def to_json(self) -> str:
         head: dict[str, Any] = {
             name: getattr(self, name) for name in ("bug", "promise", "seed", "servers") if name != "bug" or self.bug
         }
-        head |= {"settings": _unusual(self.settings), "knobs": _unusual(self.knobs)}
+        head |= {"settings": _unusual(self.settings), "parameters": _unusual(self.parameters)}
         return f'{json.dumps(head)[:-1]},\n "schedule": {self.schedule.to_json().strip()}}}\n'
 
 
-def _unusual(struct: SimulatorSettings | Knobs) -> dict[str, Any]:
+def _unusual(struct: SimulatorSettings | SimulationParameters) -> dict[str, Any]:
     ordinary = type(struct)()
     return {
         name: msgspec.to_builtins(getattr(struct, name))
@@ -66,7 +66,7 @@ def _unusual(struct: SimulatorSettings | Knobs) -> dict[str, Any]:
     }
 
 
-def parse(text: str | bytes, where: str = "case") -> Kept:
+def parse(text: str | bytes, where: str = "case") -> SavedCase:
     """Raises UsageError, which says what is wrong in `where`."""
     try:
         document = json.loads(text)
@@ -74,7 +74,8 @@ def parse(text: str | bytes, where: str = "case") -> Kept:
             raise UsageError(f"{where}: this is not a JSON object")
         schedule = parse_schedule(json.dumps(document.get("schedule")), f"{where}: schedule")
         return msgspec.structs.replace(
-            msgspec.convert({"bug": "", **document, "schedule": _NO_FAULTS}, Kept), schedule=schedule
+            msgspec.convert({"bug": "", **with_current_keys(document), "schedule": _NO_FAULTS}, SavedCase),
+            schedule=schedule,
         )
     except ScheduleError as error:
         raise UsageError(str(error)) from None
@@ -85,7 +86,7 @@ def parse(text: str | bytes, where: str = "case") -> Kept:
 _NO_FAULTS = msgspec.to_builtins(Schedule(0, 1, 0.0, 0.0, 0.0, 0.0, ()))
 
 
-def load(path: Path) -> Kept:
+def load(path: Path) -> SavedCase:
     """Raises UsageError."""
     try:
         return parse(files.read(path), str(path))

@@ -21,12 +21,12 @@ from pathlib import Path
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
 from onethrone.harness.shrink import case_file as cases
-from onethrone.harness.shrink.case_file import Kept
+from onethrone.harness.shrink.case_file import SavedCase
 from onethrone.harness.shrink.run import smallest
 from onethrone.harness.shrink.search import Case, size
 from onethrone.harness.simulator import trials
-from onethrone.harness.simulator.catalogue import find, planted
-from onethrone.harness.simulator.source_run import Given
+from onethrone.harness.simulator.bug_search import find_bug, with_bug
+from onethrone.harness.simulator.source_run import SourceRun
 from onethrone.harness.simulator.sweep import SweepSpec
 from onethrone.node import bugs
 
@@ -37,12 +37,12 @@ RUNS_MAX = 130
 
 def keep(name: str, folder: Path, say: Callable[[str], None]) -> bool:
     """Finds the bug, shrinks it and writes its file, if that is not smaller already; False: it was not found."""
-    found = find(planted(SweepSpec(), name), itertools.count())
+    found = find_bug(with_bug(SweepSpec(), name), itertools.count())
     if found.recipe is None:
         say(f"{name}: NOT FOUND in {plural(found.runs, 'run')}, {found.took_s:.1f} s of a core")
         return False
     run = found.recipe.run()
-    was = Given(run.schedule, run.seed, run.servers, bug=name, broken=(found.promise,), knobs=run.knobs)
+    was = SourceRun(run.schedule, run.seed, run.servers, bug=name, broken=(found.promise,), parameters=run.parameters)
     say(f"{name}: {plural(found.runs, 'run')}, {found.took_s:.1f} s of a core; " + _shrunk(was, folder))
     return True
 
@@ -50,7 +50,7 @@ def keep(name: str, folder: Path, say: Callable[[str], None]) -> bool:
 def make_smaller(name: str, folder: Path, say: Callable[[str], None]) -> bool:
     """Shrinks the kept case further; False: it does not fail any more.  Raises UsageError: there is none."""
     old = cases.load(folder / f"{name}.json")
-    was = Given(old.schedule, old.seed, old.servers, old.settings, name, (old.promise,), old.knobs)
+    was = SourceRun(old.schedule, old.seed, old.servers, old.settings, name, (old.promise,), old.parameters)
     try:
         say(f"{name}: " + _shrunk(was, folder))
     except UsageError as error:
@@ -59,11 +59,11 @@ def make_smaller(name: str, folder: Path, say: Callable[[str], None]) -> bool:
     return True
 
 
-def _shrunk(was: Given, folder: Path) -> str:
+def _shrunk(was: SourceRun, folder: Path) -> str:
     """Shrinks it, and writes what is the smallest now; in words."""
     assert was.schedule is not None
     file = folder / f"{was.bug}.json"
-    new, failing, _ = smallest(was, was.broken[0], runs_max=RUNS_MAX, say=lambda text: None)
+    new, failing, _ = smallest(was, was.broken[0], runs_max=RUNS_MAX, log=lambda text: None)
     faults = plural(len(was.schedule.faults), "fault")
     word = f"{faults} -> {len(new.schedule.faults)} in {plural(failing.runs, 'run')}"
     with contextlib.suppress(UsageError):
@@ -74,8 +74,8 @@ def _shrunk(was: Given, folder: Path) -> str:
     return word
 
 
-def _size(case: Kept) -> tuple[int, ...]:
-    return size(Case(case.schedule, (case.seed,), case.knobs))
+def _size(case: SavedCase) -> tuple[int, ...]:
+    return size(Case(case.schedule, (case.seed,), case.parameters))
 
 
 def page(folder: Path, of_trials: Path) -> str:
@@ -106,7 +106,7 @@ def page(folder: Path, of_trials: Path) -> str:
         bug = bugs.info(name)
         random, guided = (tried.get((name, arm), []) for arm in (trials.RANDOM, trials.GUIDED))
         cells = [f"`{name}`{' (rare)' if bug.rare else ''}", bug.description, "; ".join(bug.origin), f"`{bug.promise}`"]
-        cells += [trials.density_in_words(random), trials.median_in_words(random), trials.median_in_words(guided)]
+        cells += [trials.format_density(random), trials.format_median(random), trials.format_median(guided)]
         cells += [max((one.date for one in random + guided if one.found), default="-"), _figures(folder, name)]
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines) + "\n"

@@ -23,12 +23,12 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.report import report_run
 from onethrone.harness.report.narrative import story
 from onethrone.harness.results.best_effort import warn_on_error
-from onethrone.harness.shrink import emitted
-from onethrone.harness.shrink.case_file import Kept
-from onethrone.harness.shrink.failing import Failing
+from onethrone.harness.shrink import test_template
+from onethrone.harness.shrink.case_file import SavedCase
+from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import SERVERS_MIN, BudgetSpent, Case, Search
-from onethrone.harness.simulator.knobs import draw_knobs
-from onethrone.harness.simulator.source_run import Given, broken_in, given
+from onethrone.harness.simulator.parameters import draw_parameters
+from onethrone.harness.simulator.source_run import SourceRun, broken_promises, load_source_run
 from onethrone.node import bugs
 
 STORY = "story.txt"
@@ -41,7 +41,7 @@ class NotReproduced(UsageError):
     """No world was found in which the schedule breaks the promise: there is nothing to begin from."""
 
 
-class Shrunk(NamedTuple):
+class ShrinkResult(NamedTuple):
     """What is left of a run."""
 
     folder: Path
@@ -68,10 +68,10 @@ def shrink(
     budget_s: float = 600,
     runs_max: int = 2000,
     jobs: int = 1,
-    say: Callable[[str], None],
+    log: Callable[[str], None],
     promise: str = "",
     bug: str | None = None,
-) -> Shrunk:
+) -> ShrinkResult:
     """The smallest case that breaks the promise of `run` (a run's folder, or a schedule), written to the folder `out`.
 
     `promise` is that of the first violation, or of the planted bug, unless it is given; `bug` that of the run.
@@ -79,14 +79,14 @@ def shrink(
     NotReproduced; HarnessError.
     """
     began = time.monotonic()
-    was = given(run)
+    was = load_source_run(run)
     if bug is not None:
         was = msgspec.structs.replace(was, bug=bug)
     _check(was, run, promise)
     with _made(out):
-        kept, failing, search = smallest(was, promise, run, budget_s=budget_s, runs_max=runs_max, jobs=jobs, say=say)
+        kept, failing, search = smallest(was, promise, run, budget_s=budget_s, runs_max=runs_max, jobs=jobs, log=log)
         told, test = write(kept, out)
-    return Shrunk(
+    return ShrinkResult(
         folder=out,
         promise=kept.promise,
         seed=kept.seed,
@@ -103,37 +103,37 @@ def shrink(
 
 
 def smallest(
-    was: Given,
+    was: SourceRun,
     promise: str,
     run: Path = Path("the run"),
     *,
     budget_s: float = 600,
     runs_max: int = 2000,
     jobs: int = 1,
-    say: Callable[[str], None],
-) -> tuple[Kept, Failing, Search]:
+    log: Callable[[str], None],
+) -> tuple[SavedCase, FailurePredicate, Search]:
     """The smallest case of what a run was (`run` is its name), with its predicate and search, which are over."""
-    failing = Failing(promise, was.bug, was.settings, runs_max=runs_max, budget_s=budget_s, jobs=jobs)
+    failing = FailurePredicate(promise, was.bug, was.settings, runs_max=runs_max, budget_s=budget_s, jobs=jobs)
     with contextlib.closing(failing):
-        search = _searched(_first(was, run, promise, failing, budget_s, say), failing, say)
+        search = _searched(_first(was, run, promise, failing, budget_s, log), failing, log)
     best = search.best
     servers = best.schedule.servers + was.settings.observers
-    kept = Kept(was.bug, failing.promise, best.seeds[0], servers, was.settings, best.knobs, best.schedule)
+    kept = SavedCase(was.bug, failing.promise, best.seeds[0], servers, was.settings, best.parameters, best.schedule)
     return kept, failing, search
 
 
-def write(case: Kept, out: Path) -> tuple[str, Path]:
+def write(case: SavedCase, out: Path) -> tuple[str, Path]:
     """The case's run as a folder, with its story and its test; returns these.  `out` is empty."""
     try:
-        ended = case.run(keep=out)
+        ended = case.run(save_to=out)
         if case.promise not in ended.broken:
             raise HarnessError(f"{case.promise} did not break again: the simulator is not deterministic")
         told = ended.verdict.summary
         with warn_on_error(f"{out}: the story cannot be written"):
             told = story(ended.ops, ended.verdict, case.promise)
         (out / STORY).write_text(told + "\n", encoding="utf-8")
-        test = out / emitted.name(case)
-        test.write_text(emitted.text(case, told), encoding="utf-8")
+        test = out / test_template.file_name(case)
+        test.write_text(test_template.render(case, told), encoding="utf-8")
     except OSError as error:
         raise HarnessError(f"{out}: the run cannot be kept: {error.strerror}") from None
     report_run(out, ended.verdict)
@@ -143,13 +143,13 @@ def write(case: Kept, out: Path) -> tuple[str, Path]:
 # ---- what to begin from ----------------------------------------------------------------------------------------------
 
 
-def _check(was: Given, run: Path, promise: str) -> None:
+def _check(was: SourceRun, run: Path, promise: str) -> None:
     """Raises UsageError when there is nothing to begin from."""
     if was.bug and was.bug not in bugs.names():
         raise UsageError(f"{run}: there is no bug {was.bug!r}", remedy="docs/bugs.md lists all planted bugs.")
     results = run / "results.json"
     judged = run.is_dir() and results.exists()
-    if judged and broken_in(results) is None:
+    if judged and broken_promises(results) is None:
         raise UsageError(
             "this is not a verdict, so what the run broke is not known",
             where=str(results),
@@ -178,21 +178,23 @@ def _made(out: Path) -> Iterator[None]:
             out.rmdir()
 
 
-def _first(was: Given, run: Path, promise: str, failing: Failing, budget_s: float, say: Callable[[str], None]) -> Case:
+def _first(
+    was: SourceRun, run: Path, promise: str, failing: FailurePredicate, budget_s: float, log: Callable[[str], None]
+) -> Case:
     """A case that fails; `failing` knows its promise then, and what the correct server makes of it."""
     assert was.schedule is not None
     began = time.monotonic()
     case = None
     try:
         if was.seed is not None:
-            case = Case(was.schedule, (was.seed,), was.knobs or draw_knobs(was.seed))
+            case = Case(was.schedule, (was.seed,), was.parameters or draw_parameters(was.seed))
             if not _breaks(case, was, promise, failing):
                 if not was.broken:
                     raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
-                say(f"in its own world, of seed {was.seed}, it does not break {was.broken[0]} any more")
+                log(f"in its own world, of seed {was.seed}, it does not break {was.broken[0]} any more")
                 case = None
         if case is None:
-            case = _searched_worlds(was, promise, failing, began + budget_s / 2, say)
+            case = _searched_worlds(was, promise, failing, began + budget_s / 2, log)
     except BudgetSpent:
         case = None
     if case is None:
@@ -205,17 +207,17 @@ def _first(was: Given, run: Path, promise: str, failing: Failing, budget_s: floa
             "`onethrone run --schedule`.",
         )
     faults = plural(len(case.faults), "fault")
-    say(f"seed {case.seeds[0]} breaks {failing.promise}: {faults}, {case.schedule.servers} voters")
+    log(f"seed {case.seeds[0]} breaks {failing.promise}: {faults}, {case.schedule.servers} voters")
     if was.bug:
         with contextlib.suppress(BudgetSpent):  # the case fails all the same; the search ends before its first step
             failing.correct = failing.judge_the_correct(case, case.seeds[0])
         if failing.correct is False:
-            say(f"the correct server breaks a promise, too: this is not the doing of {was.bug}")
+            log(f"the correct server breaks a promise, too: this is not the doing of {was.bug}")
             failing.correct = None
     return case
 
 
-def _breaks(case: Case, was: Given, promise: str, failing: Failing) -> bool:
+def _breaks(case: Case, was: SourceRun, promise: str, failing: FailurePredicate) -> bool:
     """Whether the case breaks what it should; the first promise that is wanted and broken is that of `failing`."""
     ended = failing.outcome(case, case.seeds[0])
     broken = ended.broken
@@ -227,12 +229,14 @@ def _breaks(case: Case, was: Given, promise: str, failing: Failing) -> bool:
 
 
 def _searched_worlds(
-    was: Given, promise: str, failing: Failing, until: float, say: Callable[[str], None]
+    was: SourceRun, promise: str, failing: FailurePredicate, until: float, log: Callable[[str], None]
 ) -> Case | None:
     assert was.schedule is not None
     faults = plural(len(was.schedule.faults), "fault breaks", "faults break")
-    say(f"looking for a world in which its {faults} {promise or _or(was.broken)}")
-    worlds = [Case(was.schedule, (seed,), draw_knobs(seed)) for seed in range(min(WORLDS_MAX, failing.runs_max // 2))]
+    log(f"looking for a world in which its {faults} {promise or _or(was.broken)}")
+    worlds = [
+        Case(was.schedule, (seed,), draw_parameters(seed)) for seed in range(min(WORLDS_MAX, failing.runs_max // 2))
+    ]
     for number, case in enumerate(worlds):
         if time.monotonic() >= until:
             return None
@@ -241,7 +245,7 @@ def _searched_worlds(
         if _breaks(case, was, promise, failing):
             return case
         if number % 50 == 49:
-            say(f"{plural(number + 1, 'world')}, and not in one of them")
+            log(f"{plural(number + 1, 'world')}, and not in one of them")
     return None
 
 
@@ -252,14 +256,14 @@ def _or(broken: tuple[str, ...]) -> str:
 # ---- the search ------------------------------------------------------------------------------------------------------
 
 
-def _searched(case: Case, failing: Failing, say: Callable[[str], None]) -> Search:
+def _searched(case: Case, failing: FailurePredicate, log: Callable[[str], None]) -> Search:
     """The search, ended."""
     said_at = time.monotonic()
 
     def improved(best: Case, how: str) -> None:
         nonlocal said_at
         said_at = time.monotonic()
-        say(f"{plural(failing.runs, 'run'):>9}, {plural(len(best.faults), 'fault'):>9} left: {how}")
+        log(f"{plural(failing.runs, 'run'):>9}, {plural(len(best.faults), 'fault'):>9} left: {how}")
 
     def watch() -> None:
         if time.monotonic() - said_at >= LINE_EVERY_S:
@@ -281,8 +285,8 @@ def _searched(case: Case, failing: Failing, say: Callable[[str], None]) -> Searc
     try:
         search.run()
     except KeyboardInterrupt:
-        say("interrupted: the best so far is kept")
+        log("interrupted: the best so far is kept")
         search.interrupted = True
         return search
-    say(f"{plural(failing.runs, 'run'):>9}: " + ("nothing smaller fails" if search.whole else "the budget is spent"))
+    log(f"{plural(failing.runs, 'run'):>9}: " + ("nothing smaller fails" if search.whole else "the budget is spent"))
     return search

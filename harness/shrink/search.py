@@ -38,8 +38,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from onethrone.harness.shrink import smaller
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.shrink import passes
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 
@@ -61,7 +61,7 @@ class Case(msgspec.Struct, frozen=True):
 
     schedule: Schedule
     seeds: Seeds
-    knobs: Knobs
+    parameters: SimulationParameters
 
     @property
     def faults(self) -> tuple[Fault, ...]:
@@ -69,7 +69,7 @@ class Case(msgspec.Struct, frozen=True):
 
     def key(self) -> bytes:
         """Without its seeds, which are what the predicate answers."""
-        return self.schedule.to_json().encode() + msgspec.json.encode(self.knobs)
+        return self.schedule.to_json().encode() + msgspec.json.encode(self.parameters)
 
 
 class Candidate(NamedTuple):
@@ -161,8 +161,8 @@ class Search:
         """The best case with another schedule, where there is one."""
         return None if schedule is None else Candidate(msgspec.structs.replace(self.best, schedule=schedule), how)
 
-    def turned(self, knobs: Knobs, how: str) -> Candidate:
-        return Candidate(msgspec.structs.replace(self.best, knobs=knobs), how)
+    def turned(self, parameters: SimulationParameters, how: str) -> Candidate:
+        return Candidate(msgspec.structs.replace(self.best, parameters=parameters), how)
 
     def _ask(self, case: Case) -> Seeds:
         key = case.key()
@@ -174,13 +174,13 @@ class Search:
 
 def size(case: Case) -> Size:
     """How large a case is; the module's docstring names the parts."""
-    return smaller.size(case.schedule, len(turned(case.knobs)))
+    return passes.size(case.schedule, len(turned(case.parameters)))
 
 
-def turned(knobs: Knobs) -> list[str]:
+def turned(parameters: SimulationParameters) -> list[str]:
     """The knobs that do not stand where a calm world has them."""
-    calm = Knobs()
-    return [name for name in knobs.__struct_fields__ if getattr(knobs, name) != getattr(calm, name)]
+    calm = SimulationParameters()
+    return [name for name in parameters.__struct_fields__ if getattr(parameters, name) != getattr(calm, name)]
 
 
 # ---- the passes ------------------------------------------------------------------------------------------------------
@@ -191,7 +191,7 @@ def _fewer_faults(search: Search) -> None:
     guesses, search.suspects = search.suspects, ()
     search.take([
         search.scheduled(
-            smaller.replaced(search.best.schedule, faults=tuple(f for f in search.best.faults if f.id in guess)),
+            passes.replaced(search.best.schedule, faults=tuple(f for f in search.best.faults if f.id in guess)),
             f"with {', '.join(sorted(guess)) or 'no fault at all'}",
         )
         for guess in (frozenset(), *guesses)
@@ -204,7 +204,7 @@ def _fewer_faults(search: Search) -> None:
         bounds = [len(faults) * n // parts for n in range(parts + 1)]
         without = [
             search.scheduled(
-                smaller.replaced(search.best.schedule, faults=faults[:begin] + faults[end:]),
+                passes.replaced(search.best.schedule, faults=faults[:begin] + faults[end:]),
                 "without " + ", ".join(fault.id for fault in faults[begin:end]),
             )
             for begin, end in reversed(list(pairwise(bounds)))
@@ -222,35 +222,35 @@ def _storm_ends_with_its_faults(search: Search) -> None:
     schedule = search.best.schedule
     ends = [fault.latest_s + (END_S if fault.for_s is None else fault.for_s) for fault in schedule.faults]
     over = min(schedule.majority_at_s, max([schedule.calm_s, *ends]))
-    search.take([search.scheduled(smaller.majority_at(schedule, over), f"a storm of {over:g} s")])
+    search.take([search.scheduled(passes.majority_at(schedule, over), f"a storm of {over:g} s")])
 
 
 def _fewer_servers(search: Search) -> None:
     numbers = range(search.servers_min, search.best.schedule.servers)
-    search.take([search.scheduled(smaller.replaced(search.best.schedule, servers=n), f"{n} servers") for n in numbers])
+    search.take([search.scheduled(passes.replaced(search.best.schedule, servers=n), f"{n} servers") for n in numbers])
 
 
 def _calmer_world(search: Search) -> None:
     """All of the weather gone, or one knob after the other."""
-    if search.took(search.turned(Knobs(), "a calm world")):
+    if search.took(search.turned(SimulationParameters(), "a calm world")):
         return
-    for name in turned(search.best.knobs):
-        knobs = msgspec.structs.replace(search.best.knobs, **{name: getattr(Knobs(), name)})
-        search.took(search.turned(knobs, f"the usual value for the knob {name}"))
+    for name in turned(search.best.parameters):
+        parameters = msgspec.structs.replace(search.best.parameters, **{name: getattr(SimulationParameters(), name)})
+        search.took(search.turned(parameters, f"the usual value for the knob {name}"))
 
 
 def _simpler_faults(search: Search) -> None:
     """Another kind, shape or target that is simpler; an end for what was for good."""
     for id_ in _ids(search):
-        for simpler in (smaller.kinds, smaller.shapes, smaller.targets, smaller.ends, smaller.triggers):
+        for simpler in (passes.kinds, passes.shapes, passes.targets, passes.ends, passes.triggers):
             search.take([search.scheduled(made, how) for made, how in simpler(search.best.schedule, id_)])
 
 
 def _plainer_params(search: Search) -> None:
     """Parameters left out, or numbers with fewer digits."""
     for id_ in _ids(search):
-        for name in smaller.fault(search.best.schedule, id_).params:
-            search.take([search.scheduled(made, how) for made, how in smaller.params(search.best.schedule, id_, name)])
+        for name in passes.fault(search.best.schedule, id_).params:
+            search.take([search.scheduled(made, how) for made, how in passes.params(search.best.schedule, id_, name)])
 
 
 def _shorter_run(search: Search) -> None:
@@ -261,35 +261,35 @@ def _shorter_run(search: Search) -> None:
             search,
             search.best.faults[index].at_s,
             earliest,
-            partial(smaller.earlier, index),
+            partial(passes.earlier, index),
             f"less time before {fault.id}",
         )
     schedule = search.best.schedule
     over = [fault.latest_s + (fault.for_s or 0) for fault in schedule.faults]
-    _lower(search, schedule.majority_at_s, max([schedule.calm_s, *over]), smaller.majority_at, "a shorter storm")
-    _lower(search, search.best.schedule.calm_s, CALM_S, smaller.calm, "a shorter calm")
+    _lower(search, schedule.majority_at_s, max([schedule.calm_s, *over]), passes.majority_at, "a shorter storm")
+    _lower(search, search.best.schedule.calm_s, CALM_S, passes.calm, "a shorter calm")
 
 
 def _shorter_acts(search: Search) -> None:
     """Less time to converge in.  A correct server needs some of it, and that is the predicate's to know."""
     schedule = search.best.schedule
-    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, smaller.everyone_at, "a shorter majority phase")
+    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, passes.everyone_at, "a shorter majority phase")
     schedule = search.best.schedule
-    _lower(search, schedule.duration_s, schedule.everyone_at_s, smaller.end_at, "a shorter act two")
+    _lower(search, schedule.duration_s, schedule.everyone_at_s, passes.end_at, "a shorter act two")
 
 
 def _shorter_faults(search: Search) -> None:
     for id_ in _ids(search):
-        when = smaller.fault(search.best.schedule, id_).when
+        when = passes.fault(search.best.schedule, id_).when
         if when is not None:
-            _lower(search, when.within_s, LEAST_FAULT_S, partial(smaller.waiting, id_), f"{id_} waits for less long")
-        for_s = smaller.fault(search.best.schedule, id_).for_s
+            _lower(search, when.within_s, LEAST_FAULT_S, partial(passes.waiting, id_), f"{id_} waits for less long")
+        for_s = passes.fault(search.best.schedule, id_).for_s
         if for_s is not None:
             _lower(
                 search,
                 for_s,
                 LEAST_FAULT_S,
-                partial(smaller.lasting, id_),
+                partial(passes.lasting, id_),
                 f"{id_} is shorter",
             )
 
@@ -297,7 +297,7 @@ def _shorter_faults(search: Search) -> None:
 def _rounder(search: Search) -> None:
     """The same times with fewer digits, and never later."""
     for id_ in _ids(search):
-        search.take([search.scheduled(made, how) for made, how in smaller.rounder(search.best.schedule, id_)])
+        search.take([search.scheduled(made, how) for made, how in passes.rounder(search.best.schedule, id_)])
 
 
 def _ids(search: Search) -> Iterator[str]:
@@ -310,7 +310,7 @@ def _lower(
     """The lowest value that fails, by bisection, in numbers that are short to write."""
     low, high = min(floor, value), value
     for step in range(BISECTIONS_MAX):
-        middle = low if step == 0 else smaller.between(low, high)
+        middle = low if step == 0 else passes.between(low, high)
         if middle is None or high - low < max(NEAR_S, NEAR * high):
             return
         if search.took(search.scheduled(make(search.best.schedule, middle), f"{how}: {middle:g} s")):

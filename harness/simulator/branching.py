@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, NoReturn, TypeVar
 import msgspec
 
 from onethrone.harness import HarnessError
-from onethrone.harness.simulator.knobs import Branch, Knobs, draw_knobs
+from onethrone.harness.simulator.parameters import Branch, SimulationParameters, draw_parameters
 from onethrone.harness.simulator.run import Fork, simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.nemesis.schedule import Schedule
@@ -37,22 +37,24 @@ class RunRecipe(NamedTuple):
     schedule: Schedule | None = None
     bug: str = ""
     settings: SimulatorSettings = SimulatorSettings()
-    knobs: Knobs | None = None
+    parameters: SimulationParameters | None = None
 
     def run(self, **more: Any) -> SimulatedRun:
         return simulate(**self._asdict(), **more)
 
     def branch(self, at: int, seed: int) -> RunRecipe:
         """The same run up to `at`, and from there on another."""
-        knobs = self.knobs or draw_knobs(self.seed)
-        return self._replace(knobs=msgspec.structs.replace(knobs, branches=(*(knobs.branches or ()), Branch(at, seed))))
+        parameters = self.parameters or draw_parameters(self.seed)
+        return self._replace(
+            parameters=msgspec.structs.replace(parameters, branches=(*(parameters.branches or ()), Branch(at, seed)))
+        )
 
 
 class _AllForked(Exception):
     """The run has been continued under every seed, in other processes."""
 
 
-def continued(recipe: RunRecipe, at: int, seeds: Iterable[int], summarise: Callable[[SimulatedRun], T]) -> list[T]:
+def continue_from(recipe: RunRecipe, at: int, seeds: Iterable[int], summarise: Callable[[SimulatedRun], T]) -> list[T]:
     """What `summarise` says of the run when it is continued from `at` under each of the seeds, in their order.
 
     Empty where the run is over by then.  Raises HarnessError when a child dies.

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from typing import Any
 
 from onethrone.harness.simulator.clock import MS, SECOND
-from onethrone.harness.simulator.ground import ClientRead, SimulatedProcess
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.topology import ClientRead, SimulatedProcess
 from onethrone.harness.simulator.world import World
 from onethrone.harness.workloads.registers import RECENT, ranges
 from onethrone.harness.workloads.zookeeper import ROOT, path_of
@@ -47,15 +47,15 @@ class _Call:
 class SimulatedClients:
     """The clients of one run."""
 
-    def __init__(self, world: World, record: MemoryRecorder, knobs: Knobs, seed: int) -> None:
+    def __init__(self, world: World, record: MemoryRecorder, parameters: SimulationParameters, seed: int) -> None:
         self.world = world
         self.record = record
         self.random = random.Random(f"clients {seed}")
         self.names = list(world.hosts)
-        self.period = round(knobs.workers / knobs.client_rate * SECOND)
-        self.workers = [_SimulatedWorker(self, number) for number in range(knobs.workers)]
+        self.period = round(parameters.workers / parameters.client_rate * SECOND)
+        self.workers = [_SimulatedWorker(self, number) for number in range(parameters.workers)]
         self.next_value = 1
-        self.next_process = knobs.workers
+        self.next_process = parameters.workers
         self.root_made = False
         self.going = False
         self.calls: dict[int, _Call] = {}

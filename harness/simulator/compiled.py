@@ -61,7 +61,7 @@ MODULES = (
     "onethrone.harness.results.monitor",
     *(
         f"onethrone.harness.simulator.{name}"
-        for name in ("agenda", "carriers", "clients", "clock", "ground", "nemesis")
+        for name in ("event_queue", "fault_models", "clients", "clock", "topology", "nemesis")
     ),
     *(f"onethrone.harness.simulator.{name}" for name in ("network", "recorder", "run", "world")),
     *(f"onethrone.node.bugs.{file.stem}" for file in sorted(_ROOT.glob("node/bugs/[!_]*.py"))),

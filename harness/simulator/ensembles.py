@@ -11,7 +11,7 @@ from onethrone.harness.common.toml import Problem
 from onethrone.harness.plan import schema as plans
 from onethrone.harness.plan.checks import voter_problems
 from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.knobs import Branch
+from onethrone.harness.simulator.parameters import Branch
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis.schedule import SEED_MAX
@@ -21,21 +21,21 @@ _BRANCHES = re.compile(r"\d{1,5}(\.\d{1,9})?:\d{1,10}(,\d{1,5}(\.\d{1,9})?:\d{1,
 _WEIGHTS = re.compile(r"\d{1,3}=\d{1,4}(,\d{1,3}=\d{1,4})*")
 
 
-def groups(text: str) -> tuple[tuple[int, ...], ...]:
+def parse_groups(text: str) -> tuple[tuple[int, ...], ...]:
     """ "1,2,3/4,5,6": the sids of two groups."""
     if not _GROUPS.fullmatch(text):
         raise UsageError(f"--groups {text!r}: give the ids of each group's servers, as in 1,2,3/4,5,6/7,8,9")
     return tuple(tuple(map(int, group.split(","))) for group in text.split("/"))
 
 
-def weights(text: str) -> dict[int, int]:
+def parse_weights(text: str) -> dict[int, int]:
     """ "4=2,9=0": servers whose weight is not 1."""
     if not _WEIGHTS.fullmatch(text):
         raise UsageError(f"--weights {text!r}: give server ids with their weights, as in 4=2,9=0")
     return {int(sid): int(weight) for sid, weight in (pair.split("=") for pair in text.split(","))}
 
 
-def branches(text: str) -> tuple[Branch, ...]:
+def parse_branches(text: str) -> tuple[Branch, ...]:
     """ "12.5:7,30:2": from 12.5 s on the chance of seed 7, from 30 s on that of seed 2.  "" is none."""
     if text and not _BRANCHES.fullmatch(text):
         raise UsageError(f"--branches {text[:50]!r}: give seconds and seeds in the order of time, as in 12.5:7,30:2")
@@ -46,7 +46,7 @@ def branches(text: str) -> tuple[Branch, ...]:
     return made
 
 
-def check(servers: int, settings: SimulatorSettings) -> None:
+def check_ensemble(servers: int, settings: SimulatorSettings) -> None:
     """Raises UsageError for an ensemble that no server could lead, with every reason."""
     sids = range(1, servers + 1)
     observers = sids[servers - settings.observers :]
@@ -54,7 +54,7 @@ def check(servers: int, settings: SimulatorSettings) -> None:
     toml.refuse("", [Problem("", key and f"--{key}", what) for key, what in found])
 
 
-def of_plan(plan: plans.Plan) -> SimulatorSettings:
+def settings_from_plan(plan: plans.Plan) -> SimulatorSettings:
     """The ensemble of a run on hosts.  Observers come last here; the others keep the order that elections go by.
 
     The servers of a system that is configured otherwise than ours get the default settings.

@@ -8,16 +8,25 @@ When did the failure become inevitable (`turning_point`), and what went differen
 from __future__ import annotations
 
 import signal
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import Executor
+from itertools import pairwise, zip_longest
 from pathlib import Path
+from typing import Any
 
+import msgspec
+
+from onethrone.checker.history import Op
+from onethrone.checker.results import Violation
 from onethrone.harness.common import signals
 from onethrone.harness.report import report_run
+from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.results.best_effort import warn, warn_on_error
-from onethrone.harness.results.explanation import PASSING, Explanation
-from onethrone.harness.simulator import passing_run, turning_point
-from onethrone.harness.simulator.branching import RunRecipe
+from onethrone.harness.results.explanation import PASSING, Explanation, FirstDifference, TurningPoint
+from onethrone.harness.simulator.branching import RunRecipe, continue_from
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.harness.simulator.sweep import make_pool
+from onethrone.nemesis.schedule import SEED_MAX, Schedule
 
 STEPS_MAX = 100_000
 """Maximum number of steps of the protocol cores in a run that is explained.  Steps are the same on every machine.
@@ -52,12 +61,12 @@ def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promi
 
     Raises OSError: no room.
     """
-    recipe = recipe._replace(schedule=run.schedule, settings=run.settings, knobs=run.knobs)
+    recipe = recipe._replace(schedule=run.schedule, settings=run.settings, parameters=run.parameters)
     violation = next(one for one in run.verdict.violations if promise in ("", one.promise))
     pool = make_pool(jobs)
     try:
-        passing = pool.executor.submit(passing_run.find, recipe, run.ops, violation)
-        turned = turning_point.find(recipe, run.ops, violation, pool.executor)
+        passing = pool.executor.submit(find_passing_run, recipe, run.ops, violation)
+        turned = find_turning_point(recipe, run.ops, violation, pool.executor)
         nearest = signals.result(passing)
     except BaseException:
         pool.abandon()
@@ -66,8 +75,168 @@ def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promi
         pool.close()
     if nearest is not None:
         (folder / PASSING).mkdir()
-        nearest[0].run(keep=folder / PASSING)
+        nearest[0].run(save_to=folder / PASSING)
     found = Explanation(turned, None if nearest is None else nearest[1])
     found.write(folder)
     report_run(folder, run.verdict)
     return found
+
+
+# The nearest run that passes, and the first thing that went differently there.
+#
+# Nearest is the same world with one fault less, the last fault before the violation first.  If every such run breaks the
+# promise too, it is the same schedule in the world of another seed.
+#
+# What is compared is what each server does: its roles and phases, whom it votes for or follows, its starts and stops.
+# When it does so, and why, does not count: otherwise the first difference would be a microsecond.
+
+FAULTS_MAX, OTHER_SEEDS_MAX = 16, 8
+"""Maximum numbers of runs that are tried."""
+
+
+def find_passing_run(
+    recipe: RunRecipe, ops: Sequence[Op], violation: Violation
+) -> tuple[RunRecipe, FirstDifference] | None:
+    """The nearest run that passes, compared with the run of `recipe`, which has these ops and this violation.
+
+    `recipe` names its schedule.  It passes if it keeps the promise that the other broke; what else it showed does not
+    matter.  None: no run that was tried does.
+    """
+    for other, how in _nearby_runs(recipe, ops, violation):
+        passing = other.run()
+        result = next(one for one in passing.verdict.results if one.name == violation.promise)
+        if result.status not in ("valid", "not tested"):
+            continue
+        found = first_difference(ops, passing.ops, how)
+        if found is not None:
+            return other, found
+    return None
+
+
+def _nearby_runs(recipe: RunRecipe, ops: Sequence[Op], violation: Violation) -> Iterator[tuple[RunRecipe, str]]:
+    schedule = recipe.schedule
+    assert schedule is not None
+    faults = schedule.faults_by_part()
+    began = [faults[op.value["fault"]].id for op in ops if op.process == "nemesis" and op.time <= violation.time]
+    for fault_id in list(dict.fromkeys(reversed(began)))[:FAULTS_MAX]:
+        yield recipe._replace(schedule=_without(schedule, fault_id)), f"without {fault_id} ({faults[fault_id].kind})"
+    for step in range(1, 1 + OTHER_SEEDS_MAX):
+        seed = (recipe.seed + step) % (SEED_MAX + 1)
+        yield recipe._replace(seed=seed), f"in the world of seed {seed}"
+
+
+def _without(schedule: Schedule, fault_id: str) -> Schedule:
+    return msgspec.structs.replace(schedule, faults=tuple(f for f in schedule.faults if f.id != fault_id))
+
+
+def first_difference(ops: Iterable[Op], others: Iterable[Op], passing: str) -> FirstDifference | None:
+    """The earliest report of a server that has no equal at its place among the same server's in the other run."""
+    here, there = _by_server(ops), _by_server(others)
+    found: list[tuple[int, str, Op | None, Op | None]] = []
+    for server in here:
+        for op, other in zip_longest(here[server], there.get(server, ())):
+            if op is None or other is None or _behavior(op) != _behavior(other):
+                found.append((min(one.time for one in (op, other) if one is not None), server, op, other))
+                break
+    if not found:
+        return None
+    at, server, op, other = min(found, key=lambda row: row[:2])
+    return FirstDifference(
+        passing,
+        server,
+        at,
+        None if op is None else op.index,
+        _describe_op(op),
+        None if other is None else other.index,
+        _describe_op(other),
+    )
+
+
+def _by_server(ops: Iterable[Op]) -> dict[str, list[Op]]:
+    found: dict[str, list[Op]] = {}
+    ending = False
+    for op in ops:
+        ending = ending or (op.f == "phase" and op.value["phase"] == "end")
+        if ending and op.f == "stopped" and op.value.get("code") == 0:
+            continue  # the teardown stops every server, which explains nothing
+        if isinstance(op.process, str) and op.f in ("state", "started", "stopped"):
+            found.setdefault(op.process, []).append(op)
+    return found
+
+
+def _behavior(op: Op) -> tuple[Any, ...]:
+    value = op.value
+    if op.f != "state":
+        return op.f, value.get("how"), value.get("code")
+    if value["role"] == "LOOKING":
+        return "LOOKING", value["round"], value["vote"]["leader"]
+    return value["role"], value["leader"], value["phase"], value["epoch"]
+
+
+def _describe_op(op: Op | None) -> str:
+    return "it reports nothing more" if op is None else f"{describe_op(op)}, at {op.time / 1e9:.3f} s"
+
+
+# When a failure became inevitable: the failing run is continued from points along its way under other seeds.
+#
+# The model.  A *point* lies just after something that happened in the run: a report of a server, a step of a fault.  The
+# run is continued from there under `SEEDS` other seeds (`harness.simulator.branching`), with the same faults still to
+# come, and counted is how many of them break the same promise.  Early in the run few do.  At the violation all do, since
+# its proof is in the history by then.  Where the share jumps most, there is the *turning point*.
+#
+# The search.  `POINTS` are spread over the time up to the violation.  Then the interval with the largest jump is halved,
+# until its ends are neighbours: the step between them is named.  So the cost is bounded, in runs and not in time, and
+# the result is a function of the run.
+
+SEEDS = 10
+POINTS = 6
+HALVINGS_MAX = 8
+
+
+def find_turning_point(
+    recipe: RunRecipe, ops: Sequence[Op], violation: Violation, executor: Executor
+) -> TurningPoint | None:
+    """That of the run of `recipe`, which has these ops and this violation; None: nothing happened before."""
+    promise = violation.promise
+    steps: dict[int, Op] = {}
+    for op in ops:
+        if isinstance(op.process, str) and op.time <= violation.time and op.f != "run":
+            steps.setdefault(op.time, op)
+    times = sorted(steps)
+    if len(times) < 2:
+        return None
+    last = len(times) - 1
+
+    def failures_from(n: int) -> int:
+        return signals.result(executor.submit(count_failures, recipe, times[n] + 1, promise))
+
+    failing = {0: failures_from(0), last: SEEDS}
+    if failing[0] < SEEDS:  # otherwise no step matters: every world fails under these faults
+        spread = {_latest_index(times, violation.time * n // POINTS) for n in range(1, POINTS)} - {0, last}
+        asked = {n: executor.submit(count_failures, recipe, times[n] + 1, promise) for n in sorted(spread)}
+        failing |= {n: signals.result(future) for n, future in asked.items()}
+    for _ in range(HALVINGS_MAX if failing[0] < SEEDS else 0):
+        a, b = _largest_jump(failing)
+        if b - a == 1:
+            break
+        middle = (a + b) // 2
+        failing[middle] = failures_from(middle)
+    a, b = _largest_jump(failing)
+    op = steps[times[b]]
+    points = tuple((times[n], failing[n]) for n in sorted(failing))
+    return TurningPoint(promise, SEEDS, points, failing[a], failing[b], op.time, op.index, describe_op(op))
+
+
+def count_failures(recipe: RunRecipe, at: int, promise: str) -> int:
+    """How many continuations from `at` break the promise."""
+    return sum(continue_from(recipe, at, range(SEEDS), lambda run: promise in run.broken))
+
+
+def _latest_index(times: list[int], at: int) -> int:
+    """The place of the latest time up to `at`, or the first."""
+    return max(0, sum(time <= at for time in times) - 1)
+
+
+def _largest_jump(failing: dict[int, int]) -> tuple[int, int]:
+    """The neighbouring points between which the share rises most; of equals the last."""
+    return max(pairwise(sorted(failing)), key=lambda pair: (failing[pair[1]] - failing[pair[0]], pair))

@@ -1,7 +1,7 @@
 """Drives the conductor (`nemesis.scheduler`) in a simulated world: by the world's queue, in virtual time.
 
-Each host carries out its part of a fault a little after it was told (`Knobs.fault_latency`), at its own instant, and
-answers when that is done.  What a kind of fault does to the world is in `harness.simulator.carriers`.
+Each host carries out its part of a fault a little after it was told (`SimulationParameters.fault_latency`), at its own instant, and
+answers when that is done.  What a kind of fault does to the world is in `harness.simulator.fault_models`.
 
 A fault that waits for an event begins at exactly the instant that its schedule names: when everything is done that
 belongs to the step of the server which reported the event, and `after_ms` later.  The first server that reports it is
@@ -20,11 +20,11 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.plan.generator import check_events
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.simulator.carriers import CARRIERS, Evidence, Stage
 from onethrone.harness.simulator.clock import MS, SECOND
-from onethrone.harness.simulator.ground import SimulatedHost
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.fault_models import FAULT_MODELS, Evidence, FaultContext
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.topology import SimulatedHost
 from onethrone.harness.simulator.world import World
 from onethrone.harness.systems.base import EventLines
 from onethrone.nemesis.faults import Resolved, When
@@ -80,21 +80,21 @@ class SimulatedNemesis:
         self,
         world: World,
         schedule: Schedule,
-        knobs: Knobs,
+        parameters: SimulationParameters,
         record: MemoryRecorder,
         observer: ClusterMonitor,
         phase: Callable[[str], None],
         events: Mapping[str, EventLines],
     ) -> None:
         self._world = world
-        self._knobs = knobs
+        self._knobs = parameters
         self._record = record
         self._observer = observer
         self._on_phase = phase
         self._random = random.Random(f"nemesis {schedule.seed}")
         self._conductor = NemesisScheduler(schedule)
         for fault in schedule.faults:
-            if fault.kind not in CARRIERS:
+            if fault.kind not in FAULT_MODELS:
                 raise UsageError(
                     f"{fault.id}: {fault.kind} cannot be simulated",
                     remedy="Take it out of the schedule, or run on hosts.",
@@ -102,8 +102,8 @@ class SimulatedNemesis:
         self._events = events
         self._armed: dict[str, _Armed] = {}
         check_events(schedule, events, "schedule")
-        stage = Stage(world, knobs, self._random)
-        self._carriers = {kind: carrier(stage) for kind, carrier in CARRIERS.items()}
+        stage = FaultContext(world, parameters, self._random)
+        self._carriers = {kind: carrier(stage) for kind, carrier in FAULT_MODELS.items()}
 
     def reseed(self, seed: int) -> None:
         self._random.seed(f"nemesis {seed}")
@@ -163,7 +163,7 @@ class SimulatedNemesis:
         if resolved is None or name not in resolved.hosts:
             done({})
         else:
-            self._carriers[resolved.fault.kind].begin(resolved, world.hosts[name], done)
+            self._carriers[resolved.fault.kind].inject(resolved, world.hosts[name], done)
 
     def _missed(self, armed: _Armed) -> None:
         if self._armed.get(armed.arm.fault.id) is armed:
@@ -192,9 +192,9 @@ class SimulatedNemesis:
         carrier = self._carriers[sent.send.resolved.fault.kind]
         done = partial(self._done, sent, host.name, self._world.now)
         if sent.send.step == START:
-            carrier.begin(sent.send.resolved, host, done)
+            carrier.inject(sent.send.resolved, host, done)
         else:
-            carrier.end(sent.send.resolved, host, done)
+            carrier.undo(sent.send.resolved, host, done)
 
     def _done(self, sent: _Sent, host: str, began: int, seen: Evidence) -> None:
         sent.answers[host] = HostAnswer(True, seen, "", False, began, self._world.now, 0)

@@ -23,10 +23,19 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from onethrone.harness.simulator.agenda import Happening
 from onethrone.harness.simulator.clock import MS, SECOND
-from onethrone.harness.simulator.ground import FIN, RESET, Ground, LinkEnd, Path, Pipe, SimulatedLink, SimulatedProcess
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.event_queue import Event
+from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.topology import (
+    FIN,
+    RESET,
+    LinkEnd,
+    Path,
+    Pipe,
+    SimulatedLink,
+    SimulatedProcess,
+    Topology,
+)
 from onethrone.node.protocol.events import Accepted, Connected, Dial, Lost, Received
 from onethrone.node.wire.messages import ELECTION, Message, QuorumPacket, SnapshotStream
 
@@ -39,7 +48,9 @@ HEADERS = 66
 class Network:
     """All paths and connections of a world."""
 
-    def __init__(self, world: Ground, knobs: Knobs, seed: int, patience: int, attempt: int) -> None:
+    def __init__(
+        self, world: Topology, parameters: SimulationParameters, seed: int, patience: int, attempt: int
+    ) -> None:
         """`patience`: tickTime x syncLimit; `attempt`: how long a dial waits for an answer to its SYN; both ns."""
         self.world = world
         self.patience = patience
@@ -50,10 +61,13 @@ class Network:
         rng = random.Random(f"paths {seed}")
         names = list(world.hosts)
         self.paths = {
-            (a, b): Path(max(1000, round(knobs.delay * rng.uniform(0.5, 2)))) for a in names for b in names if a != b
+            (a, b): Path(max(1000, round(parameters.delay * rng.uniform(0.5, 2))))
+            for a in names
+            for b in names
+            if a != b
         }
-        self._shape = _shape(knobs.delay_tail, rng)
-        self._knobs = knobs
+        self._shape = _shape(parameters.delay_tail, rng)
+        self._knobs = parameters
         self._weather = random.Random(f"weather {seed}")
         self._links: dict[SimulatedLink, None] = {}
 
@@ -83,7 +97,7 @@ class Network:
         if arrives <= pipe.last:
             arrives = pipe.last + 1
         pipe.last = arrives
-        world.agenda.add(_Arrival(arrives, self, pipe))
+        world.event_queue.add(_Arrival(arrives, self, pipe))
 
     def delay(self, path: Path) -> int:
         """For a packet by itself (a SYN, a reset)."""
@@ -380,7 +394,7 @@ class Network:
             self.world.at(self.world.now + self.delay(end.back), self.lose, end, RESET.reason)
 
 
-class _Arrival(Happening):
+class _Arrival(Event):
     __slots__ = ("network", "pipe")
 
     def __init__(self, when: int, network: Network, pipe: Pipe) -> None:

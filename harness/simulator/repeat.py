@@ -8,11 +8,11 @@ from decimal import Decimal
 from pathlib import Path
 
 from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.knobs import Branch
+from onethrone.harness.simulator.parameters import Branch
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 
 
-def command(
+def repeat_command(
     seed: int,
     servers: int,
     bug: str,

@@ -24,8 +24,8 @@ from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator import compiled
 from onethrone.harness.simulator.clients import SimulatedClients
 from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.knobs import Branch, Knobs, draw_knobs, paced
 from onethrone.harness.simulator.nemesis import SimulatedNemesis
+from onethrone.harness.simulator.parameters import Branch, SimulationParameters, draw_parameters, paced
 from onethrone.harness.simulator.recorder import MemoryRecorder
 from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.world import Overrun, World
@@ -69,8 +69,8 @@ def simulate(
     schedule: Schedule | None = None,
     bug: str = "",
     settings: SimulatorSettings | None = None,
-    knobs: Knobs | None = None,
-    keep: Path | None = None,
+    parameters: SimulationParameters | None = None,
+    save_to: Path | None = None,
     server_class: type[Server] | None = None,
     fork: Fork | None = None,
     watch: Watch | None = None,
@@ -78,24 +78,24 @@ def simulate(
     """One run of the world of `seed`.
 
     `servers` is 5, or what the schedule was drawn for; `schedule` one drawn from the seed; `knobs` the seed's own.
-    `keep` is an empty folder, which becomes an ordinary run's (`harness.simulator.keeping`).  `server_class` is what
+    `save_to` is an empty folder, which becomes an ordinary run's (`harness.simulator.save_run`).  `server_class` is what
     runs in place of the core, or of the bug of that name.  `fork` gives one more branch when the run gets there.
     Raises KeyError for a bug that is not in the catalogue, ScheduleError for an ensemble too small for a drawn
     schedule.
     """
     settings = settings or SimulatorSettings()
     servers = servers or (schedule.servers + settings.observers if schedule is not None else 5)
-    knobs = knobs or draw_knobs(seed)
+    parameters = parameters or draw_parameters(seed)
     if schedule is None and not bug and server_class is None:
-        settings = _shaped(settings, servers, knobs)
+        settings = _shaped(settings, servers, parameters)
     value = run_value(seed, servers, bug, settings)
-    schedule = schedule or drawn(seed, servers, settings, knobs, value)
+    schedule = schedule or draw_schedule(seed, servers, settings, parameters, value)
     server_class = server_class or (bugs.load(bug) if bug else Server)
-    run = _SimulatedRun(seed, value, schedule, knobs, settings, server_class)
+    run = _SimulatedRun(seed, value, schedule, parameters, settings, server_class)
     run.watch = watch
-    run.branch(knobs.branches or (), fork)
-    if keep is not None:
-        run.world.keep(keep)
+    run.branch(parameters.branches or (), fork)
+    if save_to is not None:
+        run.world.keep(save_to)
     try:
         run.carry_out()
     finally:
@@ -105,10 +105,10 @@ def simulate(
         seed=seed,
         servers=servers,
         bug=bug,
-        knobs=knobs,
+        parameters=parameters,
         settings=settings,
         schedule=schedule,
-        verdict=judge(record.ops, keep),
+        verdict=judge(record.ops, save_to),
         ops=record.ops,
         reached=world.marks,
         failures=world.failures,
@@ -118,29 +118,33 @@ def simulate(
     )
     del run, world, record
     compiled.collect_young()
-    if keep is not None:
-        from onethrone.harness.simulator.keeping import (
-            write,  # and with it the report: 0.1 s that most runs can do without
+    if save_to is not None:
+        from onethrone.harness.simulator.save_run import (
+            save_run,  # and with it the report: 0.1 s that most runs can do without
         )
 
-        write(result, keep)
+        save_run(result, save_to)
     return result
 
 
-def _shaped(settings: SimulatorSettings, servers: int, knobs: Knobs) -> SimulatorSettings:
+def _shaped(settings: SimulatorSettings, servers: int, parameters: SimulationParameters) -> SimulatorSettings:
     """With the seed's observers, where the settings leave that open and three participants are left."""
     if not settings.swarm or settings.observers or settings.groups:
         return settings
-    return msgspec.structs.replace(settings, observers=max(0, min(knobs.observers, servers - 3)))
+    return msgspec.structs.replace(settings, observers=max(0, min(parameters.observers, servers - 3)))
 
 
-def drawn_for(seed: int, servers: int, settings: SimulatorSettings, knobs: Knobs) -> tuple[Schedule, SimulatorSettings]:
+def schedule_for_seed(
+    seed: int, servers: int, settings: SimulatorSettings, parameters: SimulationParameters
+) -> tuple[Schedule, SimulatorSettings]:
     """The schedule and the settings that a seed is simulated with when none is given, without a planted bug."""
-    settings = _shaped(settings, servers, knobs)
-    return drawn(seed, servers, settings, knobs, run_value(seed, servers, "", settings)), settings
+    settings = _shaped(settings, servers, parameters)
+    return draw_schedule(seed, servers, settings, parameters, run_value(seed, servers, "", settings)), settings
 
 
-def drawn(seed: int, servers: int, settings: SimulatorSettings, knobs: Knobs, value: dict[str, Any]) -> Schedule:
+def draw_schedule(
+    seed: int, servers: int, settings: SimulatorSettings, parameters: SimulationParameters, value: dict[str, Any]
+) -> Schedule:
     """The schedule of a seed, of the seed's own kinds.  Raises ScheduleError."""
     system, _ = _system(servers, "", settings)
     return generator.draw(
@@ -148,12 +152,12 @@ def drawn(seed: int, servers: int, settings: SimulatorSettings, knobs: Knobs, va
         settings.duration_s,
         system.profile().detect_s,
         capabilities=CAPABILITIES,
-        kinds=knobs.kinds,
-        lasting=knobs.lasting,
-        triggers=knobs.triggers,
+        kinds=parameters.kinds,
+        lasting=parameters.lasting,
+        triggers=parameters.triggers,
         events=EVENT_LINES,
         # Kinds that the seed left out are missing from its storm only; those that the user left out never come.
-        isolate_leader=True if knobs.kinds == draw_knobs(seed).kinds else None,
+        isolate_leader=True if parameters.kinds == draw_parameters(seed).kinds else None,
     )
 
 
@@ -200,13 +204,13 @@ class _SimulatedRun:
         seed: int,
         value: dict[str, Any],
         schedule: Schedule,
-        knobs: Knobs,
+        parameters: SimulationParameters,
         settings: SimulatorSettings,
         server_class: type[Server],
     ) -> None:
         self.schedule = schedule
         self.value = value
-        knobs = paced(knobs, settings.tick_ms)
+        parameters = paced(parameters, settings.tick_ms)
         ensemble = value["ensemble"]
         members = tuple(
             Member(e["sid"], e["address"], 2888, 3888, OBSERVER if e["role"] == "observer" else PARTICIPANT)
@@ -222,19 +226,19 @@ class _SimulatedRun:
                 max_notification_interval_ms=settings.max_notification_interval_ms,
                 groups=tuple((number, frozenset(group)) for number, group in enumerate(settings.groups, 1)),
                 weights=tuple(settings.weights.items()) if settings.groups else (),
-                snap_count=knobs.snap_count or SNAP_COUNT,
+                snap_count=parameters.snap_count or SNAP_COUNT,
             )
             for name, e in ensemble.items()
         }
         addresses = {name: e["address"] for name, e in ensemble.items()}
-        self.world = World(seed, configs, addresses, knobs, server_class, self.report)
+        self.world = World(seed, configs, addresses, parameters, server_class, self.report)
         self.world.bug = value["bug"] or ""
         self.record = MemoryRecorder(lambda: self.world.now)
         observers = [name for name, e in ensemble.items() if e["role"] == "observer"]
         self.observer = ClusterMonitor(self.record, ensemble, observers, _Quiet())  # type: ignore[arg-type]
-        self.clients = SimulatedClients(self.world, self.record, knobs, seed)
+        self.clients = SimulatedClients(self.world, self.record, parameters, seed)
         self.nemesis = SimulatedNemesis(
-            self.world, schedule, knobs, self.record, self.observer, self.on_phase, EVENT_LINES
+            self.world, schedule, parameters, self.record, self.observer, self.on_phase, EVENT_LINES
         )
         self.names = tuple(ensemble)
         self.waiting = True
@@ -244,7 +248,7 @@ class _SimulatedRun:
 
     def branch(self, branches: Sequence[Branch], fork: Fork | None) -> None:
         """Asked for before anything else, so each is the first thing of its instant."""
-        assert not self.world.agenda.added
+        assert not self.world.event_queue.added
         for branch in branches:
             self.world.at(branch.at, self.reseed, branch.seed)
         if fork is not None:

@@ -19,9 +19,8 @@ from onethrone.harness.common import files
 from onethrone.harness.plan.generator import check_events
 from onethrone.harness.results import run_op
 from onethrone.harness.simulator import ensembles
-from onethrone.harness.simulator.inputs import Inputs
-from onethrone.harness.simulator.knobs import Knobs
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.base import Ensemble, events_of
 from onethrone.nemesis import schedule as schedules
@@ -32,7 +31,7 @@ DURATION_MAX_S = 86_400.0
 """Of simulated time, as with --time-limit; a schedule of a run on hosts may be longer."""
 
 
-class Given(msgspec.Struct, frozen=True):
+class SourceRun(msgspec.Struct, frozen=True):
     """The schedule, and where it is a run's, what else that run was."""
 
     schedule: Schedule | None = None
@@ -43,7 +42,7 @@ class Given(msgspec.Struct, frozen=True):
     bug: str = ""
     broken: tuple[str, ...] = ()
     """Promises that the run broke, that of the first violation first."""
-    knobs: Knobs | None = None
+    parameters: SimulationParameters | None = None
     """A simulated run's; after shrinking they are not those of its seed any more."""
     of_a_run: bool = False
     """Whether a run's files stand beside the schedule."""
@@ -59,16 +58,16 @@ class Given(msgspec.Struct, frozen=True):
             found.append(f"the simulator ignores {join_names([*self.left_out])} of this run's plan")
         return found
 
-    def knobs_of(self, seed: int) -> Knobs | None:
+    def parameters_for(self, seed: int) -> SimulationParameters | None:
         """Those to run this seed with; None: its own."""
-        return self.knobs if seed == self.seed else None
+        return self.parameters if seed == self.seed else None
 
 
 def _server(bug: str) -> str:
     return {"": "the correct server", "all": "each planted bug"}.get(bug, f"the planted bug {bug}")
 
 
-def given(path: Path) -> Given:
+def load_source_run(path: Path) -> SourceRun:
     """A schedule's file, or a run's folder with what stands beside it.
 
     Raises UsageError, also for a run of any system but the one that the simulator runs.
@@ -90,21 +89,23 @@ def given(path: Path) -> Given:
             remedy=f"Give a schedule of at most {DURATION_MAX_S:.0f} s.",
         )
     check_events(schedule, events_of(registry.create(registry.DEFAULT, None, Ensemble({}))), str(file))
-    return msgspec.structs.replace(found, broken=broken_in(file.with_name("results.json")) or ())
+    return msgspec.structs.replace(found, broken=broken_promises(file.with_name("results.json")) or ())
 
 
-def _beside(folder: Path, schedule: Schedule) -> Given:
+def _beside(folder: Path, schedule: Schedule) -> SourceRun:
     """What the best witness in the schedule's folder says of the run."""
-    if (inputs := Inputs.beside(folder)) is not None:
-        seed, knobs = inputs.seed, inputs.knobs
-        return Given(schedule, seed, inputs.servers, inputs.settings, inputs.bug, knobs=knobs, of_a_run=True)
+    if (inputs := RunInputs.beside(folder)) is not None:
+        seed, parameters = inputs.seed, inputs.parameters
+        return SourceRun(
+            schedule, seed, inputs.servers, inputs.settings, inputs.bug, parameters=parameters, of_a_run=True
+        )
     if (folder / "plan.toml").is_file():
         return _of_plan(folder / "plan.toml", schedule)
     if (tested := run_op.system_under_test(folder)) is None:
-        return Given(schedule, servers=schedule.servers)
+        return SourceRun(schedule, servers=schedule.servers)
     if tested.system != registry.DEFAULT:
         raise _not_simulated(folder, tested.system, "--hosts", "HOSTS", "--system", "SYSTEM")
-    return Given(schedule, servers=schedule.servers, bug=tested.bug, of_a_run=True)
+    return SourceRun(schedule, servers=schedule.servers, bug=tested.bug, of_a_run=True)
 
 
 def _not_simulated(folder: Path, system: str, *options: str) -> UsageError:
@@ -117,7 +118,7 @@ def _not_simulated(folder: Path, system: str, *options: str) -> UsageError:
     )
 
 
-def _of_plan(path: Path, schedule: Schedule) -> Given:
+def _of_plan(path: Path, schedule: Schedule) -> SourceRun:
     """What a run on hosts was: its ensemble's settings, and its planted bug."""
     from onethrone.harness.plan import checks
     from onethrone.harness.plan import schema as plans
@@ -143,11 +144,11 @@ def _of_plan(path: Path, schedule: Schedule) -> Given:
         "settle_s": plan.nemesis.settle_s,
     }
     left_out = tuple(name for name, is_set in unsimulated.items() if is_set)
-    servers, settings = len(plans.host_names(plan)), ensembles.of_plan(plan)
-    return Given(schedule, None, servers, settings, plan.ensemble.bug, of_a_run=True, left_out=left_out)
+    servers, settings = len(plans.host_names(plan)), ensembles.settings_from_plan(plan)
+    return SourceRun(schedule, None, servers, settings, plan.ensemble.bug, of_a_run=True, left_out=left_out)
 
 
-def broken_in(path: Path) -> tuple[str, ...] | None:
+def broken_promises(path: Path) -> tuple[str, ...] | None:
     """The promises that a run's verdict says were broken; None where there is no verdict."""
     try:
         results = json.loads(files.read(path))["results"]

@@ -14,11 +14,11 @@ SHOWN_MAX = 20
 NEVER_SHOWN_MAX = 8
 
 
-def summary(tally: SweepTally) -> str:
-    return f"{_verdict(tally)} {tally.longest.sentence}".rstrip()
+def _summary(tally: SweepTally) -> str:
+    return f"{_verdict_line(tally)} {tally.longest.sentence}".rstrip()
 
 
-def _verdict(tally: SweepTally) -> str:
+def _verdict_line(tally: SweepTally) -> str:
     runs = f" ({plural(tally.simulations, 'run')})" if tally.simulations > tally.runs else ""
     seen = f"{plural(tally.runs, 'seed')}{runs}, {length(tally.seconds)} of simulated time"
     if tally.valid is False:
@@ -34,7 +34,7 @@ def _verdict(tally: SweepTally) -> str:
     return f"Valid: {seen}, and every promise was kept."
 
 
-def in_words(result: dict[str, Any]) -> str:
+def _format_sweep(result: dict[str, Any]) -> str:
     """`result` is what `onethrone simulate --json` prints."""
     lines = [result["summary"]]
     if result["valid"] is False:  # otherwise the summary says them
@@ -52,7 +52,7 @@ def in_words(result: dict[str, Any]) -> str:
         of = plural(result["canary"]["runs"], "run")
         lines.append(f"canary: a planted bug was found in {result['canary']['found']} of {of}")
     reached, never = len(result["reached"]), result["never_reached"]
-    lines.append(f"marks: {plural(reached, 'rare branch', 'rare branches')} reached" + _never(never))
+    lines.append(f"marks: {plural(reached, 'rare branch', 'rare branches')} reached" + _unreached(never))
     lines.append(
         f"{result['seeds_per_s']} seeds/s, {result['simulated_s_per_s']} simulated seconds a second on "
         f"{plural(result['workers'], 'worker')} ({result['simulated_s_per_core_s']} on one core), {result['wall_s']} s"
@@ -72,7 +72,7 @@ def in_words(result: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def _never(marks: Sequence[str]) -> str:
+def _unreached(marks: Sequence[str]) -> str:
     if not marks:
         return ", all"
     names = ", ".join(marks[:NEVER_SHOWN_MAX])

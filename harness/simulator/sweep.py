@@ -85,7 +85,7 @@ class SweepSpec(NamedTuple):
         yield from guided.runs(recipe) if self.guided else [(recipe, recipe.run())]
 
 
-class SeedEnded(NamedTuple):
+class SeedResult(NamedTuple):
     """How the run of one seed ended."""
 
     seed: int
@@ -109,7 +109,7 @@ class SeedEnded(NamedTuple):
 class PausedSearch(NamedTuple):
     """A guided search between two slices: how it would end now, and its pickled state, which only workers read."""
 
-    so_far: SeedEnded
+    so_far: SeedResult
     state: bytes
 
 
@@ -124,14 +124,14 @@ class Batch(NamedTuple):
     """Of the one seed of a guided batch, if its search has begun."""
 
 
-class Done(NamedTuple):
-    ended: tuple[SeedEnded, ...]
+class BatchResult(NamedTuple):
+    ended: tuple[SeedResult, ...]
     reached: dict[str, int]
     took_s: float
     paused: PausedSearch | None = None
 
 
-def run_batch(batch: Batch) -> Done:
+def run_batch(batch: Batch) -> BatchResult:
     """Runs the seeds, one after the other: this is what travels to a worker."""
     began = time.process_time()
     reached: Counter[str] = Counter()
@@ -145,11 +145,11 @@ def run_batch(batch: Batch) -> Done:
                 ended.append(outcome)
         except Exception:  # noqa: BLE001 - a defect of the simulator must name its seed, and lose no other
             text = traceback.format_exc()
-            ended.append(SeedEnded(seed, "unknown", (), "the simulator failed: " + text, 0.0, 0, (text,)))
-    return Done(tuple(ended), dict(reached), time.process_time() - began, paused)
+            ended.append(SeedResult(seed, "unknown", (), "the simulator failed: " + text, 0.0, 0, (text,)))
+    return BatchResult(tuple(ended), dict(reached), time.process_time() - began, paused)
 
 
-def counts_as(run: SimulatedRun) -> tuple[Valid, str]:
+def classify(run: SimulatedRun) -> tuple[Valid, str]:
     """What a sweep makes of a run, and why, unless it is valid."""
     if run.valid is not True:
         return run.valid, run.verdict.summary
@@ -158,10 +158,10 @@ def counts_as(run: SimulatedRun) -> tuple[Valid, str]:
     return True, ""
 
 
-def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedEnded | PausedSearch:
+def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedResult | PausedSearch:
     """The seed ends with its first invalid run; otherwise as its first unknown one, if there is one."""
     spec, until = batch.spec, time.monotonic() + SLICE_S
-    worst = SeedEnded(seed, True, (), "", 0.0, 0, (), runs=0)
+    worst = SeedResult(seed, True, (), "", 0.0, 0, (), runs=0)
     if batch.paused is not None:
         worst, runs = batch.paused.so_far, pickle.loads(batch.paused.state)
     else:
@@ -174,7 +174,7 @@ def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedEnded | Pau
             messages=worst.messages + run.messages,
             longest=worst.longest | run.verdict.longest,
         )
-        valid, why = counts_as(run)
+        valid, why = classify(run)
         if combine((worst.valid, valid)) != worst.valid:
             worst = worst._replace(valid=valid, broken=tuple(run.broken), summary=why, failures=tuple(run.failures[:3]))
             codes = tuple(dict.fromkeys(violation.code for violation in run.verdict.violations))
@@ -191,7 +191,7 @@ class SweepTally:
     """What a sweep has seen so far."""
 
     counts: Counter[Valid] = field(default_factory=Counter)
-    failing: list[SeedEnded] = field(default_factory=list)
+    failing: list[SeedResult] = field(default_factory=list)
     """The first of those that were not valid."""
     broken: Counter[str] = field(default_factory=Counter)
     """Promise to the number of runs that broke it."""
@@ -200,7 +200,7 @@ class SweepTally:
     reached: Counter[str] = field(default_factory=Counter)
     simulations: int = 0
     """Runs of all seeds; a guided search has many."""
-    searching: list[SeedEnded] = field(default_factory=list)
+    searching: list[SeedResult] = field(default_factory=list)
     """How the guided searches that are under way would end now.  No other field counts them yet."""
     seconds: float = 0.0
     messages: int = 0
@@ -226,7 +226,7 @@ class SweepTally:
             return "unknown"
         return verdict
 
-    def add(self, batch: Batch, done: Done) -> None:
+    def add(self, batch: Batch, done: BatchResult) -> None:
         self.core_s += done.took_s
         if batch.canary:
             self.canary_runs += len(done.ended)
@@ -272,7 +272,7 @@ class Sweep:
         self._watch = watch
         self._again: deque[Batch] = deque()
         self._paused: deque[Batch] = deque()
-        self._under_way: dict[Future[Done], Batch] = {}
+        self._under_way: dict[Future[BatchResult], Batch] = {}
         self._fresh = self._batches()
 
     def run(self) -> SweepTally:
@@ -308,7 +308,7 @@ class Sweep:
             pool.close()
             tally.wall_s = time.monotonic() - began
         for batch, so_far in self._unfinished():
-            tally.add(batch, Done((so_far,), {}, 0.0))
+            tally.add(batch, BatchResult((so_far,), {}, 0.0))
         tally.searching = []
         if tally.runs and not self._spec.bug and not tally.canary_found:
             runs = plural(tally.canary_runs, "run")
@@ -331,7 +331,7 @@ class Sweep:
                 yield Batch(canary, seeds[:1], canary=True)
             yield Batch(self._spec, seeds)
 
-    def _unfinished(self) -> list[tuple[Batch, SeedEnded]]:
+    def _unfinished(self) -> list[tuple[Batch, SeedResult]]:
         """The guided searches that have begun, and how each would end now."""
         batches = (*self._paused, *self._again, *self._under_way.values())
         return [(batch, batch.paused.so_far) for batch in batches if batch.paused is not None]
@@ -355,7 +355,7 @@ class Sweep:
             try:
                 self._under_way[executor.submit(run_batch, batch)] = batch
             except BrokenProcessPool:
-                failed: Future[Done] = Future()
+                failed: Future[BatchResult] = Future()
                 failed.set_exception(BrokenProcessPool("a worker died"))
                 self._under_way[failed] = batch
                 return True
@@ -364,7 +364,7 @@ class Sweep:
         """A batch that may kill its worker is under way, and nothing beside it may be blamed."""
         return any(batch.deaths >= 2 for batch in self._under_way.values())
 
-    def _take(self, future: Future[Done], batch: Batch) -> bool:
+    def _take(self, future: Future[BatchResult], batch: Batch) -> bool:
         """Count what came back.  True when the worker died instead."""
         try:
             done = future.result()
@@ -389,7 +389,9 @@ class Sweep:
             self._again.extend(batch._replace(seeds=part) for part in (batch.seeds[:middle], batch.seeds[middle:]))
         elif batch.deaths > 2 + TRIES:
             text = f"its worker died {TRIES} times"
-            self.tally.add(batch, Done((SeedEnded(batch.seeds[0], "unknown", (), text, 0.0, 0, (text,)),), {}, 0.0))
+            self.tally.add(
+                batch, BatchResult((SeedResult(batch.seeds[0], "unknown", (), text, 0.0, 0, (text,)),), {}, 0.0)
+            )
         else:
             self._again.append(batch)
 

@@ -40,7 +40,7 @@ def times_s(trials: Sequence[SearchTrial]) -> list[float]:
     return [trial.core_s if trial.found else math.inf for trial in trials]
 
 
-def median_in_words(trials: Sequence[SearchTrial]) -> str:
+def format_median(trials: Sequence[SearchTrial]) -> str:
     """The median time in seconds."""
     if not trials:
         return "-"
@@ -50,7 +50,7 @@ def median_in_words(trials: Sequence[SearchTrial]) -> str:
     return f"over {statistics.median(min(time, CENSORED_S) for time in times_s(trials)):.0f}"
 
 
-def density_in_words(trials: Sequence[SearchTrial]) -> str:
+def format_density(trials: Sequence[SearchTrial]) -> str:
     """Failing seeds in 1,000, from trials of random seeds.  Each ends at its first, so 10 trials tell it to a third."""
     found, runs = sum(trial.found for trial in trials), sum(trial.runs for trial in trials)
     if not found:

@@ -22,12 +22,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from onethrone.harness.simulator.agenda import Happening
 from onethrone.harness.simulator.clock import MS, SECOND, SimulatedClock
-from onethrone.harness.simulator.ground import ClientRead, Ground, SimulatedHost, SimulatedProcess
-from onethrone.harness.simulator.knobs import Knobs, pace
+from onethrone.harness.simulator.event_queue import Event
 from onethrone.harness.simulator.network import Network
 from onethrone.harness.simulator.page_cache import PageCache
+from onethrone.harness.simulator.parameters import SimulationParameters, pace
+from onethrone.harness.simulator.topology import ClientRead, SimulatedHost, SimulatedProcess, Topology
 from onethrone.node.agent.agent import EXIT_DISK, code_version
 from onethrone.node.agent.journal import Journal
 from onethrone.node.agent.storage import Disk, StorageError
@@ -37,7 +37,6 @@ from onethrone.node.protocol.events import (
     Connected,
     Dial,
     Effect,
-    Event,
     HangUp,
     Log,
     Lost,
@@ -49,6 +48,7 @@ from onethrone.node.protocol.events import (
     SetTimer,
     TimerDue,
 )
+from onethrone.node.protocol.events import Event as CoreEvent
 from onethrone.node.protocol.server import Server
 
 LONGEST_DOOM = 400 * MS
@@ -62,7 +62,7 @@ class Overrun(Exception):
     """The servers do more and more in less and less time: the run would never end."""
 
 
-class World(Ground):
+class World(Topology):
     """An ensemble on its hosts.  `report(host, f, value)` is told what servers and injectors report."""
 
     def __init__(
@@ -70,11 +70,11 @@ class World(Ground):
         seed: int,
         configs: dict[str, Config],
         addresses: dict[str, str],
-        knobs: Knobs,
+        parameters: SimulationParameters,
         server_class: type[Server],
         report: Callable[[str, str, Any], None],
     ) -> None:
-        self.sync, self.slow_syncs = knobs.sync, knobs.slow_syncs
+        self.sync, self.slow_syncs = parameters.sync, parameters.slow_syncs
         self.server_class = server_class
         self.report = report
         self.reply: Callable[[SimulatedProcess, Reply], None] = lambda process, reply: None
@@ -92,7 +92,7 @@ class World(Ground):
         rng = random.Random(f"clocks {seed}")
         hosts: dict[str, SimulatedHost] = {}
         for name, config in configs.items():
-            drift = rng.randint(-knobs.drift_ppm, knobs.drift_ppm)
+            drift = rng.randint(-parameters.drift_ppm, parameters.drift_ppm)
             base = rng.randint(1, 1000) * SECOND  # a host has been up for a while
             host = hosts[name] = SimulatedHost(name, config, addresses[name], SimulatedClock(base, drift))
             if server_class.unsynced:
@@ -100,7 +100,7 @@ class World(Ground):
         settings = next(iter(configs.values()))
         super().__init__(hosts, pace(settings.tick_ms))
         patience = settings.tick_ms * settings.sync_limit * MS
-        self.network = Network(self, knobs, seed, patience, max(SECOND, settings.tick_ms * MS))
+        self.network = Network(self, parameters, seed, patience, max(SECOND, settings.tick_ms * MS))
         self._disk = random.Random(f"disks {seed}")
 
     def reseed(self, seed: int) -> None:
@@ -113,14 +113,14 @@ class World(Ground):
 
     def run(self, until: int) -> None:
         """Let happen what happens up to this time."""
-        while (happening := self.agenda.take(until)) is not None:
+        while (happening := self.event_queue.take(until)) is not None:
             self.now = happening.when
             happening.happen()
         self.now = until
 
     def run_while(self, condition: Callable[[], bool], until: int) -> None:
         """... but no longer than the condition holds."""
-        while condition() and (happening := self.agenda.take(until)) is not None:
+        while condition() and (happening := self.event_queue.take(until)) is not None:
             self.now = happening.when
             happening.happen()
 
@@ -240,13 +240,13 @@ class World(Ground):
 
     # ---- events ----------------------------------------------------------------------------------------------------
 
-    def tell(self, process: SimulatedProcess, event: Event | ClientRead) -> None:
+    def tell(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
         if process.held:
             process.backlog.append(event)
         elif process.alive:
             self.step(process, event)
 
-    def step(self, process: SimulatedProcess, event: Event | ClientRead) -> None:
+    def step(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
         if isinstance(event, ClientRead):
             event.answer(process)
             return
@@ -377,7 +377,7 @@ class World(Ground):
         planned = process.wakes.get(name)
         if planned is None or planned.when > when:
             waking = process.wakes[name] = _Waking(when, self, process, name)
-            self.agenda.add(waking)
+            self.event_queue.add(waking)
 
     def woken(self, process: SimulatedProcess, name: str, when: int) -> None:
         planned = process.wakes.get(name)
@@ -425,7 +425,7 @@ class World(Ground):
                 host.journal = host.log = None
 
 
-class _Waking(Happening):
+class _Waking(Event):
     __slots__ = ("name", "process", "world")
 
     def __init__(self, when: int, world: World, process: SimulatedProcess, name: str) -> None:

@@ -15,7 +15,7 @@ Most kinds derive from `OnServers` or `OnLinks` and only set attributes.  The ru
 
 1.  A kind holds no state, and does no I/O.
 2.  Nothing outside a kind's file compares kinds by name.  What carries a kind out is registered under its name: in
-    the simulator in `harness.simulator.carriers`; on a host, by the request (`do`) that `orders` makes.
+    the simulator in `harness.simulator.fault_models`; on a host, by the request (`do`) that `orders` makes.
 3.  `effects` uses the words of the history (`docs/history.md`); `checker` owns what they mean.
 4.  `draw` makes the same calls of its `rng` on every call.  `nemesis.storm` says why.
 

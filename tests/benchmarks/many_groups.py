@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.history import Op, encode
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.benchmarks.night import STRETCH_S, Later
@@ -28,8 +28,8 @@ COMPLAINTS_EVERY = 20
 
 def write(path: Path, states: int) -> Counter[str]:
     """Writes a history of at least so many states; returns how many there are of each `f`."""
-    knobs = Knobs(client_rate=0.1, kinds=("kill", "pause"))
-    run = simulate(1, knobs=knobs, settings=SimulatorSettings(duration_s=STRETCH_S, observers=0))
+    parameters = SimulationParameters(client_rate=0.1, kinds=("kill", "pause"))
+    run = simulate(1, parameters=parameters, settings=SimulatorSettings(duration_s=STRETCH_S, observers=0))
     assert run.valid is True, run.verdict.summary
     begin, *middle = run.ops
     names = [f"g{number}" for number in range(GROUPS)]

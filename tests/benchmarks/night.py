@@ -24,7 +24,7 @@ import msgspec
 
 from onethrone.checker.history import Op, encode
 from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 
@@ -38,7 +38,9 @@ Mix = Counter[tuple[str, str, str]]
 def write(path: Path, ops: int, load: int) -> Mix:
     """Writes a history of at least so many ops; what they are is returned."""
     run = simulate(
-        1, knobs=Knobs(client_rate=REQUESTS_PER_S), settings=SimulatorSettings(duration_s=STRETCH_S, observers=0)
+        1,
+        parameters=SimulationParameters(client_rate=REQUESTS_PER_S),
+        settings=SimulatorSettings(duration_s=STRETCH_S, observers=0),
     )
     assert run.valid is True, run.verdict.summary
     mix: Mix = Counter()

@@ -14,7 +14,7 @@ from statistics import NormalDist, geometric_mean, median
 from typing import NamedTuple
 
 from onethrone.harness.simulator import trials
-from onethrone.harness.simulator.trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, median_in_words, times_s
+from onethrone.harness.simulator.trials import CENSORED_S, GUIDED, RANDOM, SearchTrial, format_median, times_s
 from onethrone.node import bugs
 from tests.benchmarks.search_trials import ABLATED, ABLATION_TRIALS, ABLATIONS, EASY_TRIALS, HARD_TRIALS
 
@@ -83,7 +83,7 @@ def slower_by(tried: Tried, names: Sequence[str]) -> float:
 
 def _table(tried: Tried, pairs: Sequence[tuple[str, str]], planned: int) -> str:
     def cells(of: Sequence[SearchTrial]) -> str:
-        return f"{sum(one.found for one in of)} of {len(of)} | {median_in_words(of)}"
+        return f"{sum(one.found for one in of)} of {len(of)} | {format_median(of)}"
 
     rows = compared(tried, pairs)
     counts = [len(tried.get((bug, arm), [])) for bug, other in pairs for arm in (GUIDED, other)]

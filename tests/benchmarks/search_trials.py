@@ -45,17 +45,19 @@ def planned() -> Iterator[tuple[str, str, int]]:
 def carry_out(bug: str, arm: str, number: int) -> SearchTrial:
     import networkx  # noqa: F401 - the first partition would import it, on the time of some trial
 
-    from onethrone.harness.simulator import marks
-    from onethrone.harness.simulator.catalogue import find
+    from onethrone.harness.simulator import coverage_points
+    from onethrone.harness.simulator.bug_search import find_bug
     from onethrone.harness.simulator.guided import search
     from onethrone.harness.simulator.sweep import SweepSpec
 
     assert compiled.in_use(), "run `make compiled` first"
-    marks.known()  # it reads the sources, once
+    coverage_points.all_points()  # it reads the sources, once
     first, usual = FIRST_SEED + number * SEEDS_A_TRIAL, search.runs
-    search.runs = partial(usual, tactics=search.Tactics(**ABLATIONS.get(arm, {})))
+    search.runs = partial(usual, tactics=search.SearchOptions(**ABLATIONS.get(arm, {})))
     try:
-        found = find(SweepSpec(bug=bug, guided=arm != RANDOM), range(first, first + SEEDS_A_TRIAL), budget_s=CENSORED_S)
+        found = find_bug(
+            SweepSpec(bug=bug, guided=arm != RANDOM), range(first, first + SEEDS_A_TRIAL), budget_s=CENSORED_S
+        )
     finally:
         search.runs = usual
     in_time, today = found.recipe is not None and found.took_s <= CENSORED_S, datetime.now(UTC).date().isoformat()

@@ -12,7 +12,7 @@ import pytest
 
 from onethrone.harness.simulator import compiled
 from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.worker import make_processes
 from tests.support.simulated import Ensemble
@@ -99,7 +99,7 @@ def test_what_an_election_costs_against_the_size_of_the_ensemble() -> None:
     for size in SIZES:
         messages, served, followed, core = [], [], [], []
         for seed in range(ELECTIONS):
-            ensemble = Ensemble(size, Knobs(delay=500_000), seed)
+            ensemble = Ensemble(size, SimulationParameters(delay=500_000), seed)
             leader = ensemble.settle()
             ensemble.run(1)
             before, killed_at, began = ensemble.world.network.messages, ensemble.world.now, time.process_time()

@@ -5,10 +5,10 @@
 
 from __future__ import annotations
 
-from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
-from onethrone.harness.explore.retelling import Retelling
+from onethrone.harness.explore.convergence import CONVERGENCE_MS
+from onethrone.harness.explore.counterexample import PathRunner
 from onethrone.harness.explore.search import Exploration
-from onethrone.harness.explore.waiting import CONVERGENCE_MS
+from onethrone.harness.explore.state_space import ExplorationBounds, StateSpace
 from onethrone.node.protocol.server import Server
 from onethrone.node.protocol.votes import Vote
 from onethrone.node.wire.messages import Notification
@@ -51,8 +51,8 @@ EXPLORED: list[tuple[Hidden, ExplorationBounds, int | None]] = [
 def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int | None) -> Exploration:
     """Raises AssertionError if a promise is broken, or if the bug never made a difference."""
     bug.bitten = 0
-    search = Exploration(Ensembles(bounds, bug))
-    search.run(lambda way: Retelling(search.ensembles, None).retell(way).valid is False, lambda: True, reorderings)
+    search = Exploration(StateSpace(bounds, bug))
+    search.run(lambda way: PathRunner(search.ensembles, None).retell(way).valid is False, lambda: True, reorderings)
     assert search.found is None
     assert search.longest_ms <= CONVERGENCE_MS
     assert search.settled

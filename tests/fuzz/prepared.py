@@ -31,7 +31,7 @@ def prepared(folder: Path) -> Iterator[Corpus]:
 
     for name in ("run", "small", "served", "v0_1"):
         (folder / name).mkdir()
-    simulate(7, servers=3, bug="half-quorum", settings=SimulatorSettings(duration_s=35), keep=folder / "run")
+    simulate(7, servers=3, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder / "run")
     shutil.copytree(folder / "run", folder / "small", dirs_exist_ok=True)
     (folder / "small/report.html").unlink()
     for path in (folder / "small").rglob("*.jsonl"):

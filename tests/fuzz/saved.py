@@ -12,8 +12,8 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.bisect.bisection import Bisection, ReleaseRun, TriedRelease
 from onethrone.harness.experiments.failover import schedules
 from onethrone.harness.experiments.failover.measuring import FailoverPlan, Measurement, Target
-from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
 from onethrone.harness.explore.search import Exploration
+from onethrone.harness.explore.state_space import ExplorationBounds, StateSpace
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.simulator.run import simulate
@@ -32,7 +32,7 @@ def prepare(folder: Path, run: Path, night: Path) -> None:
     """Makes them in `folder`, from the folders of a run and of a campaign."""
     _measurement(folder / "failover")
     _bisection(folder / "bisect", run)
-    Exploration(Ensembles(ExplorationBounds(2, 0, 0, 1, 0), Server, "")).save(folder / "exploration")
+    Exploration(StateSpace(ExplorationBounds(2, 0, 0, 1, 0), Server, "")).save(folder / "exploration")
     for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
         (folder / "night" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(night / name, folder / "night" / name)
@@ -42,7 +42,7 @@ def prepare(folder: Path, run: Path, night: Path) -> None:
 def _measurement(folder: Path) -> None:
     run = folder / MEASURED
     run.mkdir(parents=True)
-    simulate(1, servers=3, schedule=schedules.run_of(_PLAN, {"kill": 2}, 1)[1], keep=run)
+    simulate(1, servers=3, schedule=schedules.run_of(_PLAN, {"kill": 2}, 1)[1], save_to=run)
     for host in run.glob("n?"):
         shutil.rmtree(host)
     Measurement(folder, FailoverPlan((Target("onethrone", _PLAN),), ("kill",), 2, "today"), Progress(quiet=True))

@@ -43,8 +43,8 @@ from onethrone.checker.history import HistoryError
 from onethrone.checker.verdict import check
 from onethrone.harness.report.build import build as report_data
 from onethrone.harness.shrink.case_file import load as load_case
-from onethrone.harness.simulator.knobs import draw_knobs
-from onethrone.harness.simulator.run import drawn_for, simulate
+from onethrone.harness.simulator.parameters import draw_parameters
+from onethrone.harness.simulator.run import schedule_for_seed, simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.nemesis.storm import draw as draw_schedule
 from onethrone.node.bugs import names as bug_names
@@ -202,8 +202,8 @@ def schedules() -> Digests:
 def knobs() -> Digests:
     digests: Digests = {}
     for seed in SEEDS_OF_KNOBS:
-        drawn = draw_knobs(seed)
-        schedule, settings = drawn_for(seed, 5, SimulatorSettings(), drawn)
+        drawn = draw_parameters(seed)
+        schedule, settings = schedule_for_seed(seed, 5, SimulatorSettings(), drawn)
         digests |= prefixed(
             f"seed {seed:02}",
             {
@@ -223,7 +223,7 @@ def kept() -> tuple[Digests, Digests]:
     for name, bug in REPORTED_RUNS.items():
         with tempfile.TemporaryDirectory(prefix="onethrone-pinned-") as made:
             folder = Path(made)
-            run = simulate(1, servers=5, bug=bug, keep=folder)
+            run = simulate(1, servers=5, bug=bug, save_to=folder)
             files = sorted(file for file in folder.rglob("*") if file.is_file() and file.suffix != ".html")
             folders |= prefixed(name, {file.relative_to(folder).as_posix(): of_file(file, folder) for file in files})
             reports |= prefixed(name, of_report(folder, run.verdict.to_dict(), folder))
@@ -321,6 +321,6 @@ def test_the_runs_that_are_pinned_have_many_faults_and_broken_promises() -> None
     """Digests of runs in which nothing happens would pin nothing."""
     for seed in SEEDS_OF_ENSEMBLES:
         for name, (servers, settings) in ENSEMBLES.items():
-            schedule, _ = drawn_for(seed, servers, settings, draw_knobs(seed))
+            schedule, _ = schedule_for_seed(seed, servers, settings, draw_parameters(seed))
             assert len(schedule.faults) >= 10, (name, seed)
     assert simulate(1, servers=5, bug="half-quorum").broken

@@ -21,13 +21,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from onethrone.harness import UsageError
-from onethrone.harness.simulator import keeping
+from onethrone.harness.simulator import save_run
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.explain import STEPS_MAX
 from onethrone.harness.simulator.guided.search import GuidedSearch
 from onethrone.harness.simulator.simulated_run import SimulatedRun
-from onethrone.harness.simulator.source_run import given
-from onethrone.harness.simulator.sweep import counts_as
+from onethrone.harness.simulator.source_run import load_source_run
+from onethrone.harness.simulator.sweep import classify
 
 BUGS = (
     *("epoch-from-own-log", "forgets-epoch", "epoch-granted-again", "promise-after-answer", "votes-by-sid"),
@@ -103,20 +103,20 @@ def check_search(seed: int, runs: int, keep: Path) -> Outcome:
     with tempfile.TemporaryDirectory() as scratch:
         for number, (recipe, run) in enumerate(islice(GuidedSearch(RunRecipe(seed, servers_of(seed))), runs)):
             outcome.counts["runs"] += 1
-            if problem := counts_as(run)[1] or _not_read_back(run, Path(scratch)):
+            if problem := classify(run)[1] or _not_read_back(run, Path(scratch)):
                 folder = keep / f"guided-{seed}-{number}"
                 folder.mkdir(parents=True)
-                recipe.run(keep=folder)
+                recipe.run(save_to=folder)
                 outcome.problems.append(f"{folder}: {problem}")
     return outcome
 
 
 def _not_read_back(run: SimulatedRun, folder: Path) -> str:
-    keeping.write_recipe(run, folder)
+    save_run.save_recipe(run, folder)
     try:
-        read = given(folder)
+        read = load_source_run(folder)
     except UsageError as error:
         return f"its recipe is refused: {error}"
-    fields = ("seed", "servers", "schedule", "bug", "settings", "knobs")
+    fields = ("seed", "servers", "schedule", "bug", "settings", "parameters")
     other = [field for field in fields if getattr(read, field) != getattr(run, field)]
     return f"its recipe is read back with another {', '.join(other)}" if other else ""

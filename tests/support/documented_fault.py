@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from onethrone.harness.simulator.carriers import CARRIERS
+from onethrone.harness.simulator.fault_models import FAULT_MODELS
 from onethrone.nemesis.faults import KINDS
 from tests.support.paths import ROOT
 
@@ -16,7 +16,7 @@ PAGE = ROOT / "docs" / "writing-a-fault.md"
 @contextmanager
 def followed() -> Iterator[str]:
     """The page's kind is registered and simulated until the context ends; its name."""
-    kinds, carriers = dict(KINDS), dict(CARRIERS)
+    kinds, carriers = dict(KINDS), dict(FAULT_MODELS)
     source = "\n\n".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL))
     future = "from __future__ import annotations\n"
     try:
@@ -24,6 +24,6 @@ def followed() -> Iterator[str]:
         [name] = KINDS.keys() - kinds.keys()
         yield name
     finally:
-        for registry, before in ((KINDS, kinds), (CARRIERS, carriers)):
+        for registry, before in ((KINDS, kinds), (FAULT_MODELS, carriers)):
             registry.clear()
             registry.update(before)  # type: ignore[arg-type]

@@ -7,10 +7,10 @@ from typing import Any
 
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.ground import Pipe, SimulatedHost, SimulatedLink, SimulatedProcess
-from onethrone.harness.simulator.knobs import Knobs
 from onethrone.harness.simulator.nemesis import SimulatedNemesis
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.topology import Pipe, SimulatedHost, SimulatedLink, SimulatedProcess
 from onethrone.harness.simulator.world import World
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
@@ -22,7 +22,9 @@ from onethrone.node.protocol.server import Server
 class Ensemble:
     """`servers` of them, started and idle; `delivered` and `stepped` are what has happened, in order."""
 
-    def __init__(self, servers: int = 3, knobs: Knobs = Knobs(), seed: int = 1) -> None:  # noqa: B008 - it is frozen
+    def __init__(
+        self, servers: int = 3, parameters: SimulationParameters = SimulationParameters(), seed: int = 1  # noqa: B008
+    ) -> None:
         members = tuple(Member(sid, f"10.0.0.{sid}", 2888, 3888) for sid in range(1, servers + 1))
         configs = {f"n{m.sid}": Config(m.sid, members, tick_ms=500, init_limit=4, sync_limit=2) for m in members}
         self.stepped: list[tuple[int, str, Event]] = []
@@ -37,11 +39,11 @@ class Ensemble:
                 return super().step(now, event)
 
         addresses = {name: config.members[config.sid - 1].host for name, config in configs.items()}
-        self.world = World(seed, configs, addresses, knobs, Watched, self._report)
+        self.world = World(seed, configs, addresses, parameters, Watched, self._report)
         self.record = MemoryRecorder(lambda: self.world.now)
         roles = {name: {"sid": config.sid} for name, config in configs.items()}
         self.observer = ClusterMonitor(self.record, roles, [], _Quiet())  # type: ignore[arg-type]
-        self.knobs = knobs
+        self.parameters = parameters
         hand_over = self.world.network.hand_over
         hosts_of = {path: hosts for hosts, path in self.world.network.paths.items()}
 
@@ -96,7 +98,9 @@ class Ensemble:
         schedule = Schedule(
             seed, len(self.world.hosts), majority_at_s + 10, 0.5, majority_at_s, majority_at_s + 5, faults
         )
-        SimulatedNemesis(self.world, schedule, self.knobs, self.record, self.observer, lambda phase: None, {}).begin()
+        SimulatedNemesis(
+            self.world, schedule, self.parameters, self.record, self.observer, lambda phase: None, {}
+        ).begin()
 
     def is_in_force(self, fault: str) -> bool:
         return self._said(fault, "start", "ok") and not self._said(fault, "stop", "invoke")

@@ -6,7 +6,7 @@ import pytest
 
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.simulator.branching import RunRecipe
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 
@@ -19,7 +19,7 @@ def killed_leader(*more: Fault) -> Schedule:
     return Schedule(7, 3, 26.0, 1.0, 6.0, 16.0, (*more, kill))
 
 
-RECIPE = RunRecipe(3, 3, killed_leader(), "forgets-epoch", knobs=Knobs())
+RECIPE = RunRecipe(3, 3, killed_leader(), "forgets-epoch", parameters=SimulationParameters())
 """The bug: a server that starts again has forgotten the epoch that it accepted.  So the kill decides."""
 
 

@@ -9,7 +9,7 @@ its edge, and below that a few instants at which runs reached it.  The rules:
 3.  A niche keeps the instants that took the fewest faults.  Among equals chance decides, so other knobs get a turn.
 4.  To *aim* at a mark that no run has reached, it goes back to the nearest mark in the source that one has.
 
-Memory: at most `KEPT` instants for each feature, and their recipes.
+Memory: at most `BRANCH_POINTS_MAX` instants for each feature, and their recipes.
 """
 
 from __future__ import annotations
@@ -17,23 +17,23 @@ from __future__ import annotations
 import random
 from collections.abc import Hashable, Iterable, Sequence
 
-from onethrone.harness.simulator import marks
-from onethrone.harness.simulator.guided.mutation import Departure
+from onethrone.harness.simulator import coverage_points
+from onethrone.harness.simulator.guided.mutation import BranchPoint
 from onethrone.harness.simulator.guided.trace import Feature
 
-KEPT = 4
+BRANCH_POINTS_MAX = 4
 
 
-class Niche:
+class Cell:
     """A node of the tree."""
 
     def __init__(self) -> None:
         self.visits = 0
-        self.below: dict[Hashable, Niche] = {}
-        self.departures: list[Departure] = []
+        self.below: dict[Hashable, Cell] = {}
+        self.departures: list[BranchPoint] = []
 
-    def child(self, key: Hashable) -> Niche:
-        return self.below.get(key) or self.below.setdefault(key, Niche())
+    def child(self, key: Hashable) -> Cell:
+        return self.below.get(key) or self.below.setdefault(key, Cell())
 
 
 class Corpus:
@@ -42,12 +42,12 @@ class Corpus:
     def __init__(self, rng: random.Random, rarity: float) -> None:
         self._rng = rng
         self._rarity = rarity
-        self._root = Niche()
+        self._root = Cell()
 
     def __bool__(self) -> bool:
         return bool(self._root.below)
 
-    def add(self, reached: Iterable[tuple[Feature, Departure]]) -> None:
+    def add(self, reached: Iterable[tuple[Feature, BranchPoint]]) -> None:
         """Takes what one run reached."""
         passed = set()
         for feature, departure in reached:
@@ -58,18 +58,18 @@ class Corpus:
             kept = niche.departures
             kept.insert(self._rng.randint(0, len(kept)), departure)
             kept.sort(key=lambda one: one.faults)
-            del kept[KEPT:]
+            del kept[BRANCH_POINTS_MAX:]
         for niche in passed:
             niche.visits += 1
 
-    def aim(self, missing: Sequence[str]) -> Departure:
+    def aim(self, missing: Sequence[str]) -> BranchPoint:
         """An instant close to one of these marks, if there is one, or any.  Raises IndexError if it is empty."""
-        for mark in marks.beside(self._rng.choice(missing)) if missing else ():
+        for mark in coverage_points.neighbors(self._rng.choice(missing)) if missing else ():
             if (niche := self._root.below.get(mark)) is not None:
                 return self._rng.choice(niche.departures)
         return self.choose()
 
-    def choose(self) -> Departure:
+    def choose(self) -> BranchPoint:
         """Raises IndexError if it is empty."""
         niche = self._root
         while niche.below:

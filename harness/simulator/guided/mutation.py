@@ -27,7 +27,7 @@ from onethrone.checker.history import Op
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.clock import MS, SECOND
 from onethrone.harness.simulator.guided.trace import EVENTS, Feature, Instant, Trace
-from onethrone.harness.simulator.knobs import Knobs, draw_knobs
+from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters
 from onethrone.nemesis.faults import KINDS, Fault, When, default_kinds
 from onethrone.nemesis.kinds.base import log_uniform
 from onethrone.nemesis.schedule import SEED_MAX, Schedule
@@ -36,7 +36,7 @@ from onethrone.nemesis.targets import REPORTER
 FAULTS_MAX = 8
 SETTLE_S = 1.0
 """The storm goes on after its last fault: servers that come back reach new features, too."""
-ACT_S = 0.1
+RECOVERY_S = 0.1
 """The ensemble has nearly always converged by then.  If not, the search runs it again with longer acts."""
 
 TARGETS = ("leader", "leader", "elected", "follower", "follower", "followers", "all", "random", "majority-with-leader")
@@ -45,7 +45,7 @@ LENGTHS_MS = {(1, 20): 4, (300, 2_500): 5, (10_000, 14_000): 1}
 """How long faults last, with weights: a blink, about an election, or longer than the bound of `convergence`."""
 
 
-class Course(NamedTuple):
+class RunTimes(NamedTuple):
     """When things happened in a run, in nanoseconds of its world."""
 
     recipe: RunRecipe
@@ -56,56 +56,56 @@ class Course(NamedTuple):
     """Both by the id of the fault."""
 
 
-class Departure(NamedTuple):
+class BranchPoint(NamedTuple):
     """An instant at which a new run can leave an earlier one, and how many faults had begun by then."""
 
-    course: Course
+    course: RunTimes
     instant: Instant
     faults: int
 
 
-def departures(recipe: RunRecipe, ops: Sequence[Op], trace: Trace) -> Iterator[tuple[Feature, Departure]]:
+def branch_points(recipe: RunRecipe, ops: Sequence[Op], trace: Trace) -> Iterator[tuple[Feature, BranchPoint]]:
     """What a run reached during its storm, while there was room for another fault."""
     zero = next((op.time for op in ops if op.f == "phase"), None)
     if zero is None:
         return
     steps = [op for op in ops if op.process == "nemesis" and op.type == "invoke"]
     began, ended = ({op.value["fault"]: op.time for op in steps if op.value["step"] == s} for s in ("start", "stop"))
-    course = Course(recipe, zero, began, ended)
+    course = RunTimes(recipe, zero, began, ended)
     for feature, instant in trace.reached.items():
         faults = sum([time <= instant.at for time in began.values()])
         if instant.at > zero and faults < FAULTS_MAX:
-            yield feature, Departure(course, instant, faults)
+            yield feature, BranchPoint(course, instant, faults)
 
 
-def fresh(base: RunRecipe, rng: random.Random, kinds: tuple[str, ...] = ()) -> RunRecipe:
+def fresh_recipe(base: RunRecipe, rng: random.Random, kinds: tuple[str, ...] = ()) -> RunRecipe:
     """A run in a new world, of the ensemble that `base` has."""
     seed = rng.randrange(SEED_MAX)
-    knobs = draw_knobs(seed, kinds)
+    parameters = draw_parameters(seed, kinds)
     faults: list[Fault] = []
     at_s = round(rng.random(), 3)
-    _add(faults, at_s, None, knobs, rng)
-    _add_later(faults, rng.randrange(6), at_s, knobs, rng)
-    return _scheduled(base._replace(seed=seed, knobs=knobs), faults, at_s)
+    _add(faults, at_s, None, parameters, rng)
+    _add_later(faults, rng.randrange(6), at_s, parameters, rng)
+    return _scheduled(base._replace(seed=seed, parameters=parameters), faults, at_s)
 
 
-def leaving(departure: Departure, reseed: bool, rng: random.Random) -> RunRecipe:
+def mutate(departure: BranchPoint, reseed: bool, rng: random.Random) -> RunRecipe:
     """A run that is the earlier one up to the instant, and another from there on."""
     course, at = departure.course, departure.instant.at
     recipe = course.recipe
-    assert recipe.knobs is not None
-    knobs = replace(recipe.knobs, branches=tuple(b for b in recipe.knobs.branches or () if b.at <= at))
-    recipe = recipe._replace(knobs=knobs)
+    assert recipe.parameters is not None
+    parameters = replace(recipe.parameters, branches=tuple(b for b in recipe.parameters.branches or () if b.at <= at))
+    recipe = recipe._replace(parameters=parameters)
     faults = list(_begun(course, at, rng))
     now_s = _next_ms(at - course.zero)
     at_s, when = _trigger(departure.instant, course.zero) or (now_s, None)
     for _ in range(rng.choice((0, 1, 1, 1, 2))):
-        _add(faults, at_s, when, knobs, rng)
-    _add_later(faults, rng.choice((0, 0, 1, 2)), now_s, knobs, rng)
+        _add(faults, at_s, when, parameters, rng)
+    _add_later(faults, rng.choice((0, 0, 1, 2)), now_s, parameters, rng)
     return _scheduled(recipe.branch(at, rng.randrange(SEED_MAX)) if reseed else recipe, faults, now_s)
 
 
-def with_acts(recipe: RunRecipe, act_s: float) -> RunRecipe:
+def with_recovery(recipe: RunRecipe, act_s: float) -> RunRecipe:
     """The same storm, and then two acts of this length."""
     assert recipe.schedule is not None
     over = recipe.schedule.majority_at_s
@@ -113,7 +113,7 @@ def with_acts(recipe: RunRecipe, act_s: float) -> RunRecipe:
     return recipe._replace(schedule=schedule)
 
 
-def _begun(course: Course, at: int, rng: random.Random) -> Iterator[Fault]:
+def _begun(course: RunTimes, at: int, rng: random.Random) -> Iterator[Fault]:
     assert course.recipe.schedule is not None
     for fault in course.recipe.schedule.faults:
         began = course.began.get(fault.id, at + 1)
@@ -136,17 +136,23 @@ def _trigger(instant: Instant, zero: int) -> tuple[float, When] | None:
     return at_s, When(after.event, after_ms=after_ns / MS, within_s=min(within_s, 60))
 
 
-def _add_later(faults: list[Fault], count: int, at_s: float, knobs: Knobs, rng: random.Random) -> None:
+def _add_later(
+    faults: list[Fault], count: int, at_s: float, parameters: SimulationParameters, rng: random.Random
+) -> None:
     for _ in range(count):
         at_s = round(at_s + log_uniform(rng, 1, 2_000) / 1000, 3)
-        _add(faults, at_s, When(rng.choice(list(EVENTS)), within_s=1.5) if rng.random() < 0.5 else None, knobs, rng)
+        _add(
+            faults, at_s, When(rng.choice(list(EVENTS)), within_s=1.5) if rng.random() < 0.5 else None, parameters, rng
+        )
 
 
-def _add(faults: list[Fault], at_s: float, when: When | None, knobs: Knobs, rng: random.Random) -> None:
+def _add(
+    faults: list[Fault], at_s: float, when: When | None, parameters: SimulationParameters, rng: random.Random
+) -> None:
     """One more fault, if there is room.  Simple kinds are more likely, since they are the most precise."""
     if len(faults) == FAULTS_MAX:
         return
-    kinds = [KINDS[name] for name in knobs.kinds or default_kinds()]
+    kinds = [KINDS[name] for name in parameters.kinds or default_kinds()]
     [kind] = rng.choices(kinds, [(1 + kind.simplicity) ** -2 for kind in kinds])
     card = rng.choice(kind.deposing + kind.others)
     # Which follower a fault hits depends on its id, so ids leave gaps.
@@ -171,4 +177,6 @@ def _next_ms(ns: int) -> float:
 def _scheduled(recipe: RunRecipe, faults: list[Fault], not_before_s: float) -> RunRecipe:
     over = round(max([not_before_s, *(fault.latest_s + (fault.for_s or 0) for fault in faults)]) + SETTLE_S, 3)
     voters, in_order = recipe.servers - recipe.settings.observers, tuple(sorted(faults, key=lambda fault: fault.at_s))
-    return with_acts(recipe._replace(schedule=Schedule(recipe.seed, voters, over, 0.0, over, over, in_order)), ACT_S)
+    return with_recovery(
+        recipe._replace(schedule=Schedule(recipe.seed, voters, over, 0.0, over, over, in_order)), RECOVERY_S
+    )

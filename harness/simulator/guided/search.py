@@ -21,12 +21,12 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from onethrone.harness.plan import generator
-from onethrone.harness.simulator import marks
+from onethrone.harness.simulator import coverage_points
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import mutation
 from onethrone.harness.simulator.guided.corpus import Corpus
 from onethrone.harness.simulator.guided.trace import Trace
-from onethrone.harness.simulator.knobs import draw_knobs
+from onethrone.harness.simulator.parameters import draw_parameters
 from onethrone.harness.simulator.run import run_value
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.nemesis.schedule import SEED_MAX
@@ -35,7 +35,7 @@ RUNS = 2_000
 DRAWN_FIRST, DRAWN_EVERY = 10, 5
 
 
-class Tactics(NamedTuple):
+class SearchOptions(NamedTuple):
     """How a search goes about it.  `tests/benchmarks/search_trials.py` turns some off, to show what they are worth."""
 
     returns: float = 0.9
@@ -48,7 +48,7 @@ class Tactics(NamedTuple):
     """The share of returns that go to an instant close to a mark that the search has not reached."""
 
 
-USUAL = Tactics()
+DEFAULT_OPTIONS = SearchOptions()
 
 
 class GuidedSearch:
@@ -58,7 +58,7 @@ class GuidedSearch:
     and goes on in another process as it would have here.
     """
 
-    def __init__(self, base: RunRecipe, tactics: Tactics = USUAL, kinds: tuple[str, ...] = ()) -> None:
+    def __init__(self, base: RunRecipe, tactics: SearchOptions = DEFAULT_OPTIONS, kinds: tuple[str, ...] = ()) -> None:
         self._base, self._tactics, self._kinds = base, tactics, kinds
         self._rng = random.Random(f"guided {base.seed}")
         self._corpus = Corpus(self._rng, tactics.rarity)
@@ -76,7 +76,7 @@ class GuidedSearch:
 
     def _drawn(self) -> tuple[RunRecipe, SimulatedRun]:
         seed = self._rng.randrange(SEED_MAX)
-        recipe = self._base._replace(seed=seed, knobs=draw_knobs(seed, self._kinds))
+        recipe = self._base._replace(seed=seed, parameters=draw_parameters(seed, self._kinds))
         run = recipe.run()
         self._reached.update(run.reached)
         return recipe, run
@@ -84,10 +84,10 @@ class GuidedSearch:
     def _short(self) -> tuple[RunRecipe, SimulatedRun]:
         recipe, trace = self._mutated(), Trace()
         run = recipe.run(watch=trace.watch)
-        self._corpus.add(mutation.departures(recipe, run.ops, trace))
+        self._corpus.add(mutation.branch_points(recipe, run.ops, trace))
         self._reached.update(run.reached)
         if run.valid is not True:
-            longer = mutation.with_acts(recipe, self._act_s)
+            longer = mutation.with_recovery(recipe, self._act_s)
             again = longer.run()
             if {*again.broken} >= {*run.broken}:
                 return longer, again
@@ -96,13 +96,15 @@ class GuidedSearch:
     def _mutated(self) -> RunRecipe:
         rng, corpus, tactics = self._rng, self._corpus, self._tactics
         if not (corpus and rng.random() < tactics.returns):
-            return mutation.fresh(self._base, rng, self._kinds)
-        departure = corpus.aim(marks.never(self._reached)) if rng.random() < tactics.aims else corpus.choose()
-        return mutation.leaving(departure, rng.random() < tactics.reseeds, rng)
+            return mutation.fresh_recipe(self._base, rng, self._kinds)
+        departure = (
+            corpus.aim(coverage_points.unreached(self._reached)) if rng.random() < tactics.aims else corpus.choose()
+        )
+        return mutation.mutate(departure, rng.random() < tactics.reseeds, rng)
 
 
 def runs(
-    base: RunRecipe, tactics: Tactics = USUAL, kinds: tuple[str, ...] = ()
+    base: RunRecipe, tactics: SearchOptions = DEFAULT_OPTIONS, kinds: tuple[str, ...] = ()
 ) -> Iterator[tuple[RunRecipe, SimulatedRun]]:
     """All runs of a `GuidedSearch`."""
     return iter(GuidedSearch(base, tactics, kinds))

@@ -10,7 +10,7 @@ The model.  Whenever a server reports a state or stops, the ensemble is reduced 
 Servers are sorted, and no epoch or zxid appears.  So the same situation in another epoch, with other servers, is no
 news.  Disks come first because they outlast every fault: a bug that needs many faults builds its case there.
 
-Each mark (`harness.simulator.marks`) is a feature, too, at the first report after it.
+Each mark (`harness.simulator.coverage_points`) is a feature, too, at the first report after it.
 
 Example: n1 has promised the next epoch and died; n2 and n3 look for a leader, and n3 lacks a transaction.
 

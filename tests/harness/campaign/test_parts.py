@@ -438,7 +438,7 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_set
     from onethrone.harness.campaign.journal import Job
     from onethrone.harness.campaign.tally import Tally
     from onethrone.harness.simulator.run import simulate
-    from onethrone.harness.simulator.source_run import given
+    from onethrone.harness.simulator.source_run import load_source_run
 
     kills = plan.CampaignPlan(name="night", mixes={"kills": ("kill",)})
     job = Job("s00001", "simulate", plan.SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
@@ -448,7 +448,9 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_set
     row = report.build(tmp_path, kills, total)["slowest"][0]
     folder = tmp_path / "slowest" / "68"
     assert row["again"] == f"onethrone simulate --schedule {folder}"
-    again = given(folder)
+    again = load_source_run(folder)
     assert again.seed == 68
-    run = simulate(68, servers=again.servers, schedule=again.schedule, settings=again.settings, knobs=again.knobs)
+    run = simulate(
+        68, servers=again.servers, schedule=again.schedule, settings=again.settings, parameters=again.parameters
+    )
     assert batch.covered(run.ops, job, 68) == found.coverage

@@ -77,7 +77,7 @@ def test_a_path_that_is_no_file_is_refused_with_one_sentence(tmp_path: Path, kin
 @pytest.fixture(scope="module")
 def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
-    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), keep=folder)
+    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
     return folder
 
 

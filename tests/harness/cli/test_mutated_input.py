@@ -40,7 +40,7 @@ def refused(capsys: pytest.CaptureFixture[str], *words: object) -> str:
 @pytest.fixture(scope="module")
 def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
-    simulate(7, servers=3, bug="half-quorum", settings=SimulatorSettings(duration_s=35), keep=folder)
+    simulate(7, servers=3, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
     return folder
 
 

@@ -26,7 +26,7 @@ from onethrone.harness.experiments.failover.rounds import Round, rounds_of
 from onethrone.harness.experiments.failover.schedules import run_of
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.checker.story import CONVERGENCE_S, Story, cut
@@ -266,7 +266,12 @@ def test_the_exit_code_follows_from_the_comparison() -> None:
 def simulated(seed: int, tick_ms: int) -> list[Round]:
     """The leader of our own server is paused 20 times, in the simulator."""
     _, schedule = run_of(Plan(hosts=HostsPlan(make="lab:3")), {"pause": 20}, seed)
-    run = simulate(seed, schedule=schedule, settings=SimulatorSettings(tick_ms=tick_ms, swarm=False), knobs=Knobs())
+    run = simulate(
+        seed,
+        schedule=schedule,
+        settings=SimulatorSettings(tick_ms=tick_ms, swarm=False),
+        parameters=SimulationParameters(),
+    )
     return rounds_of(run.ops).by_fault["pause"]
 
 

@@ -11,9 +11,9 @@ import contextlib
 import random
 from typing import NamedTuple
 
-from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds, State, Way
+from onethrone.harness.explore.convergence import NEVER_MS, elapsed_ms
 from onethrone.harness.explore.search import Exploration
-from onethrone.harness.explore.waiting import NEVER_MS, passed_ms
+from onethrone.harness.explore.state_space import ExplorationBounds, State, StateSpace, Transition
 from onethrone.node import bugs
 from onethrone.node.protocol.server import Server
 
@@ -27,17 +27,17 @@ class Reached(NamedTuple):
     longest_ms: int
 
 
-def of(bounds: ExplorationBounds, bug: str = "") -> Ensembles:
-    return Ensembles(bounds, bugs.load(bug) if bug else Server, bug)
+def of(bounds: ExplorationBounds, bug: str = "") -> StateSpace:
+    return StateSpace(bounds, bugs.load(bug) if bug else Server, bug)
 
 
-def plainly(ensembles: Ensembles, reorderings: int) -> tuple[Reached, int]:
+def plainly(ensembles: StateSpace, reorderings: int) -> tuple[Reached, int]:
     """What every way with up to so many reorderings reaches, and the number of transitions."""
     states: set[State] = set()
-    usual: dict[State, Way] = {}
+    usual: dict[State, Transition] = {}
     taken, ways, wrong = 0, [ensembles.first()], set()
     for left in range(reorderings, -1, -1):
-        reordered: list[Way] = []
+        reordered: list[Transition] = []
         while ways:
             way = ways.pop()
             taken += 1
@@ -55,22 +55,22 @@ def plainly(ensembles: Ensembles, reorderings: int) -> tuple[Reached, int]:
     return Reached(states, wrong - {""}, sum(map(ensembles.settled, states)), longest_ms), taken - 1
 
 
-def _wait_ms(state: State, usual: dict[State, Way]) -> int:
+def _wait_ms(state: State, usual: dict[State, Transition]) -> int:
     wait_ms, passed = 0, set()
     while (way := usual.get(state)) is not None:
         if id(way) in passed:
             return NEVER_MS
         passed.add(id(way))
-        wait_ms, state = wait_ms + passed_ms(way), way.state
+        wait_ms, state = wait_ms + elapsed_ms(way), way.state
     return wait_ms
 
 
-def really(ensembles: Ensembles, reorderings: int) -> tuple[Reached, int]:
+def really(ensembles: StateSpace, reorderings: int) -> tuple[Reached, int]:
     """The same by the real exploration.  It goes on after a suspicion, as if no promise were ever broken."""
     states, wrong = {ensembles.first().state}, set[str]()
     within = ensembles._within
 
-    def watched(ways: list[Way]) -> list[Way]:
+    def watched(ways: list[Transition]) -> list[Transition]:
         ways = within(ways)
         states.update(way.state for way in ways)
         wrong.update(way.wrong for way in ways)
@@ -111,7 +111,7 @@ def left_out_on_random_ways(bug: str, ways: int) -> int:
     return left_out
 
 
-def _whole(ways: list[Way]) -> list[Way]:
+def _whole(ways: list[Transition]) -> list[Transition]:
     """Those on which no server dies."""
     return [way for way in ways if all(performed < 0 for _, _, performed in way.acts)]
 

@@ -16,11 +16,11 @@ import pytest
 
 from onethrone.harness import HarnessError
 from onethrone.harness.cli.onethrone import main
-from onethrone.harness.explore import ensemble, local, shard
-from onethrone.harness.explore.ensemble import Due, Ensembles, ExplorationBounds, State, Way
-from onethrone.harness.explore.local import forget
-from onethrone.harness.explore.retelling import Retelling
+from onethrone.harness.explore import server_states, shard, state_space
+from onethrone.harness.explore.counterexample import PathRunner
 from onethrone.harness.explore.search import Exploration
+from onethrone.harness.explore.server_states import clear_dead_fields
+from onethrone.harness.explore.state_space import EnabledEvent, ExplorationBounds, State, StateSpace, Transition
 from onethrone.node import bugs
 from onethrone.node.protocol.events import Accepted, Effect, Event
 from onethrone.node.protocol.server import Server
@@ -60,18 +60,21 @@ def test_growth_has_the_figures_of_the_search_that_ends_at_each_number_of_reorde
 
 
 def test_servers_that_are_all_down_start_again() -> None:
-    ensembles = Ensembles(ExplorationBounds(2, crashes=2), Server)
+    ensembles = StateSpace(ExplorationBounds(2, crashes=2), Server)
     state = ensembles.first().state
     for _ in range(2):
-        state = next(way.state for way in ensembles.ways(state) if way.acts[0][1] == (local.DIES,))
-    assert [way.acts[0][:2] for way in ensembles.ways(state)] == [(1, (local.START,)), (2, (local.START,))]
+        state = next(way.state for way in ensembles.ways(state) if way.acts[0][1] == (server_states.DIES,))
+    assert [way.acts[0][:2] for way in ensembles.ways(state)] == [
+        (1, (server_states.START,)),
+        (2, (server_states.START,)),
+    ]
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_real_servers_come_out_where_the_exploration_has_them(seed: int) -> None:
     """Ways at random, with crashes, partitions and writes.  `retell` compares after each step, and judges the run."""
     rng = random.Random(seed)
-    ensembles = Ensembles(ExplorationBounds(3, crashes=2, partitions=2, epochs=9, writes=2), Server)
+    ensembles = StateSpace(ExplorationBounds(3, crashes=2, partitions=2, epochs=9, writes=2), Server)
     way, choices = ensembles.first(), []
     for _ in range(150):
         ways = ensembles.ways(way.state)
@@ -80,7 +83,7 @@ def test_real_servers_come_out_where_the_exploration_has_them(seed: int) -> None
         choices.append(0 if rng.random() < 0.7 else rng.randrange(len(ways)))
         way = ways[choices[-1]]
         assert not way.wrong
-    assert Retelling(ensembles, None).retell(choices).valid is not False
+    assert PathRunner(ensembles, None).retell(choices).valid is not False
 
 
 # ---- reductions ------------------------------------------------------------------------------------------------------
@@ -92,7 +95,7 @@ def seen_by_servers(bounds: ExplorationBounds, reorderings: int | None) -> tuple
     ensembles, said = exploration.ensembles, set()
     ways = ensembles.in_order
 
-    def looked_at(state: State) -> tuple[list[Way], bool]:
+    def looked_at(state: State) -> tuple[list[Transition], bool]:
         servers = [ensembles.local[number].server for number in state[0]]
         said.add(tuple(str(server and server.state()) for server in servers))
         return ways(state)
@@ -109,12 +112,12 @@ def nothing(server: Server) -> None:
 
 
 def votes_too(server: Server) -> None:
-    forget(server)
+    clear_dead_fields(server)
     server.recvset = {}
 
 
 def promises_too(server: Server) -> None:
-    forget(server)
+    clear_dead_fields(server)
     if server.leading is not None:
         server.leading.epoch_acks = {}
 
@@ -127,7 +130,7 @@ def test_what_is_cut_out_of_states_changes_nothing_that_servers_do(
     bounds: ExplorationBounds, reorderings: int | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fewer, states = seen_by_servers(bounds, reorderings)
-    monkeypatch.setattr(local, "forget", nothing)
+    monkeypatch.setattr(server_states, "clear_dead_fields", nothing)
     uncut, more_states = seen_by_servers(bounds, reorderings)
     assert fewer == uncut
     assert states < more_states
@@ -138,7 +141,7 @@ def test_a_reduction_that_cuts_too_much_is_noticed(
     broken: Callable[[Server], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     right, _ = seen_by_servers(ExplorationBounds(), 0)
-    monkeypatch.setattr(local, "forget", broken)
+    monkeypatch.setattr(server_states, "clear_dead_fields", broken)
     wrong, _ = seen_by_servers(ExplorationBounds(), 0)
     assert wrong != right
 
@@ -162,19 +165,19 @@ def test_what_is_asleep_is_reached_in_the_other_order_under_every_kind_of_fault(
     assert plain.left_out_on_random_ways(bug, ways=3) > 20
 
 
-def neither_order(servers: int, due: list[Due]) -> int:
+def neither_order(servers: int, due: list[EnabledEvent]) -> int:
     return sum(event for _, _, _, theirs, event in due if not theirs & servers)
 
 
-def at_the_same_server_too(servers: int, due: list[Due]) -> int:
+def at_the_same_server_too(servers: int, due: list[EnabledEvent]) -> int:
     return sum(event for _, _, _, theirs, event in due if theirs <= servers)
 
 
 @pytest.mark.parametrize("broken", [neither_order, at_the_same_server_too])
 def test_a_sleep_set_that_leaves_out_too_much_is_noticed(
-    broken: Callable[[int, list[Due]], int], monkeypatch: pytest.MonkeyPatch
+    broken: Callable[[int, list[EnabledEvent]], int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ensemble, "asleep_after", broken)
+    monkeypatch.setattr(state_space, "asleep_after", broken)
     assert plain.really(plain.of(plain.NO_FAULT), 2)[0].states < plain.plainly(plain.of(plain.NO_FAULT), 2)[0].states
 
 
@@ -221,11 +224,11 @@ def test_a_wait_for_a_leader_does_not_end_where_the_ways_end(
     core: type[Server], bounds: ExplorationBounds, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shard, "SAMPLE", 0)
-    exploration = Exploration(Ensembles(bounds, core))
+    exploration = Exploration(StateSpace(bounds, core))
     exploration.ensembles.rounds = 2  # fewer states
-    exploration.run(lambda way: Retelling(exploration.ensembles, None).retell(way).valid is False, lambda: True, 0)
+    exploration.run(lambda way: PathRunner(exploration.ensembles, None).retell(way).valid is False, lambda: True, 0)
     assert exploration.found is not None
-    assert list(Retelling(exploration.ensembles, None).retell(exploration.found).broken) == ["convergence"]
+    assert list(PathRunner(exploration.ensembles, None).retell(exploration.found).broken) == ["convergence"]
 
 
 class Raises(Server):
@@ -242,9 +245,9 @@ class RaisesOnAccepting(Server):
 
 @pytest.mark.parametrize("core", [Raises, RaisesOnAccepting])
 def test_a_core_that_raises_ends_the_exploration_with_its_own_error(core: type[Server]) -> None:
-    exploration = Exploration(Ensembles(TWO, core))
+    exploration = Exploration(StateSpace(TWO, core))
     with pytest.raises(HarnessError, match=r"the core of server \d failed: KeyError: 'no role'"):
-        exploration.run(lambda way: Retelling(exploration.ensembles, None).retell(way).valid is False, lambda: True)
+        exploration.run(lambda way: PathRunner(exploration.ensembles, None).retell(way).valid is False, lambda: True)
 
 
 def test_a_journal_that_cannot_be_written_is_not_blamed_on_the_core(
@@ -284,7 +287,7 @@ def test_an_exploration_stays_within_its_memory(tmp_path: Path) -> None:
 def test_an_exploration_is_not_continued_with_fewer_reorderings_than_it_has_begun(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with contextlib.closing(Exploration(Ensembles(ExplorationBounds(3, 0, 0, 2, 0), Server, ""))) as exploration:
+    with contextlib.closing(Exploration(StateSpace(ExplorationBounds(3, 0, 0, 2, 0), Server, ""))) as exploration:
         exploration.run(lambda choices: False, lambda: exploration.reorderings < 2)
         exploration.save(tmp_path / "saved")
     assert explore("--resume", tmp_path / "saved", "--reorderings", 1, "--results", tmp_path) == 254

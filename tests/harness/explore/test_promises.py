@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from onethrone.harness import HarnessError
-from onethrone.harness.explore.ensemble import Ensembles, ExplorationBounds
-from onethrone.harness.explore.retelling import Retelling
+from onethrone.harness.explore.counterexample import PathRunner
 from onethrone.harness.explore.search import Exploration
+from onethrone.harness.explore.state_space import ExplorationBounds, StateSpace
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import Durable, Send
 from onethrone.node.protocol.leader import LeaderState
@@ -22,10 +22,10 @@ TWO = ExplorationBounds(servers=2, epochs=2)
 
 def broken(core: type[Server], bounds: ExplorationBounds = TWO) -> list[str]:
     """The promises that an exploration of the usual order finds broken."""
-    ensembles = Ensembles(bounds, core)
+    ensembles = StateSpace(bounds, core)
     with contextlib.closing(Exploration(ensembles)) as search:
-        search.run(lambda way: Retelling(ensembles, None).retell(way).valid is False, lambda: True, 0)
-        return [] if search.found is None else [*Retelling(ensembles, None).retell(search.found).broken]
+        search.run(lambda way: PathRunner(ensembles, None).retell(way).valid is False, lambda: True, 0)
+        return [] if search.found is None else [*PathRunner(ensembles, None).retell(search.found).broken]
 
 
 class QuitsForGoodAtItsFirstTick(Server):
@@ -105,5 +105,5 @@ def test_a_write_whose_commit_is_still_to_come_is_not_lost() -> None:
 
 
 def test_nothing_is_read_before_a_tick_has_passed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("onethrone.harness.explore.retelling.STEPS_MAX", 1)
+    monkeypatch.setattr("onethrone.harness.explore.counterexample.STEPS_MAX", 1)
     assert broken(CommitsWithTheNextPing, TWO._replace(writes=1)) == []

@@ -18,11 +18,11 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.explore import queue, search, workers
-from onethrone.harness.explore.ensemble import ExplorationBounds
-from onethrone.harness.explore.retelling import Retelling
-from onethrone.harness.explore.search import Exploration, Place
+from onethrone.harness.explore.convergence import NEVER_MS
+from onethrone.harness.explore.counterexample import PathRunner
+from onethrone.harness.explore.search import Exploration, ShardFactory
 from onethrone.harness.explore.shard import Shard
-from onethrone.harness.explore.waiting import NEVER_MS
+from onethrone.harness.explore.state_space import ExplorationBounds
 from tests.harness.explore import plain_exploration as plain
 from tests.harness.explore.command import explore
 from tests.support.dask_cluster import DEADLINE_S, Cluster
@@ -35,7 +35,7 @@ def nobody(choices: list[int]) -> bool:
     raise AssertionError(f"the correct server looks wrong after {choices}")
 
 
-def here(shards: int) -> Place:
+def here(shards: int) -> ShardFactory:
     return functools.partial(workers.in_this_process, count=shards)
 
 
@@ -48,7 +48,7 @@ def figures(it: Exploration) -> tuple[int, ...]:
     return it.states, it.transitions, it.settled, it.waiting, it.deepest, it.longest_ms, it.explored
 
 
-def explored(place: Place) -> tuple[int, ...]:
+def explored(place: ShardFactory) -> tuple[int, ...]:
     with contextlib.closing(Exploration(plain.of(BOUNDS), place)) as exploration:
         assert exploration.run(nobody, lambda: True, REORDERINGS)
         return figures(exploration)
@@ -62,7 +62,7 @@ def alone() -> tuple[int, ...]:
 @pytest.mark.parametrize(
     "place", [here(3), functools.partial(workers.in_processes, count=2)], ids=["here", "processes"]
 )
-def test_no_figure_depends_on_the_number_of_shards(place: Place, alone: tuple[int, ...]) -> None:
+def test_no_figure_depends_on_the_number_of_shards(place: ShardFactory, alone: tuple[int, ...]) -> None:
     assert explored(place) == alone
     assert workers_of(os.getpid()) == []
 
@@ -136,9 +136,9 @@ def test_the_way_to_a_violation_leads_back_through_all_shards(
     bug: str, bounds: ExplorationBounds, promise: str
 ) -> None:
     with contextlib.closing(Exploration(plain.of(bounds, bug), here(3))) as exploration:
-        exploration.run(lambda way: Retelling(exploration.ensembles, None).retell(way).valid is False, lambda: True, 0)
+        exploration.run(lambda way: PathRunner(exploration.ensembles, None).retell(way).valid is False, lambda: True, 0)
     assert exploration.found is not None
-    assert promise in Retelling(plain.of(bounds, bug), None).retell(exploration.found).broken
+    assert promise in PathRunner(plain.of(bounds, bug), None).retell(exploration.found).broken
     assert (exploration.longest_ms == NEVER_MS) == (promise == "convergence")
 
 

@@ -35,7 +35,7 @@ HISTORIES = sorted((TESTS / "histories").glob("[!m]*.jsonl"))
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a run with journals, in which a promise was broken."""
     folder = tmp_path_factory.mktemp("run")
-    result = simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), keep=folder)
+    result = simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
     (folder / "results.json").write_text(result.verdict.to_json())
     assert result.verdict.violations
     return folder

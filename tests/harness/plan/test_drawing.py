@@ -7,8 +7,8 @@ import pytest
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import BoundsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
 from onethrone.harness.runs import scheduling
-from onethrone.harness.simulator.knobs import draw_knobs
-from onethrone.harness.simulator.run import drawn_for
+from onethrone.harness.simulator.parameters import draw_parameters
+from onethrone.harness.simulator.run import schedule_for_seed
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis.schedule import Schedule
 
@@ -45,11 +45,11 @@ def test_where_a_spared_host_rules_the_cut_out_the_leader_is_taken_out_in_anothe
 
 
 def test_a_simulated_seed_cuts_the_leader_off_unless_the_user_left_partitions_out() -> None:
-    own = [draw_knobs(seed) for seed in range(20)]
-    assert any(knobs.kinds and "partition" not in knobs.kinds for knobs in own)
-    for seed, knobs in enumerate(own):
-        assert cut_s(drawn_for(seed, 3, SimulatorSettings(), knobs)[0]) > 9
-        assert not cut_s(drawn_for(seed, 3, SimulatorSettings(), draw_knobs(seed, ("kill", "pause")))[0])
+    own = [draw_parameters(seed) for seed in range(20)]
+    assert any(parameters.kinds and "partition" not in parameters.kinds for parameters in own)
+    for seed, parameters in enumerate(own):
+        assert cut_s(schedule_for_seed(seed, 3, SimulatorSettings(), parameters)[0]) > 9
+        assert not cut_s(schedule_for_seed(seed, 3, SimulatorSettings(), draw_parameters(seed, ("kill", "pause")))[0])
 
 
 def test_a_long_run_whose_storm_cut_the_leader_off_may_end_with_another_fault() -> None:

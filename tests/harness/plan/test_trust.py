@@ -36,9 +36,9 @@ from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.results import archive as packed
 from onethrone.harness.results import folder as folders
-from onethrone.harness.shrink import emitted
-from onethrone.harness.shrink.case_file import Kept
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.shrink import test_template
+from onethrone.harness.shrink.case_file import SavedCase
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule
@@ -432,8 +432,16 @@ def test_folders_count_against_the_limits_of_a_pack(names: list[str], why: str) 
 def test_no_text_of_a_case_becomes_code_in_its_test() -> None:
     def shape(text: str) -> list[type]:
         fault = msgspec.structs.replace(SCHEDULE.faults[0], when=When(event=text))
-        case = Kept(text, text, 1, 3, SimulatorSettings(), Knobs(), msgspec.structs.replace(SCHEDULE, faults=(fault,)))
-        nodes = list(ast.walk(ast.parse(emitted.text(case, text))))
+        case = SavedCase(
+            text,
+            text,
+            1,
+            3,
+            SimulatorSettings(),
+            SimulationParameters(),
+            msgspec.structs.replace(SCHEDULE, faults=(fault,)),
+        )
+        nodes = list(ast.walk(ast.parse(test_template.render(case, text))))
         held = next(n.value for n in nodes if isinstance(n, ast.Constant) and '"schedule"' in str(n.value))
         assert json.loads(str(held))["bug"] == text
         return [type(node) for node in nodes]

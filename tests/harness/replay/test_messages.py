@@ -13,10 +13,10 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.replay import messages
 from onethrone.harness.replay.messages import Exchange, Message, exchange
-from onethrone.harness.simulator.ground import Pipe
 from onethrone.harness.simulator.network import Network
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.simulator.topology import Pipe
 from onethrone.harness.simulator.world import World
 from onethrone.node.agent.journal import Journal
 from onethrone.node.protocol import describe
@@ -62,7 +62,7 @@ def test_every_message_that_a_simulated_network_carried_is_found_with_both_its_e
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, bug: str
 ) -> None:
     carried = Carried(monkeypatch)
-    simulate(seed, bug=bug, settings=SimulatorSettings(duration_s=35), keep=tmp_path)
+    simulate(seed, bug=bug, settings=SimulatorSettings(duration_s=35), save_to=tmp_path)
     found = exchange(tmp_path)
     arrived = Counter(
         (m.sender, m.sent_line, m.receiver, m.received_line, m.text) for m in found if m.received_line is not None
@@ -75,7 +75,7 @@ def test_every_message_that_a_simulated_network_carried_is_found_with_both_its_e
 @pytest.fixture(scope="module")
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
-    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), keep=folder)
+    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
     return folder
 
 
@@ -114,9 +114,9 @@ def test_every_dial_that_failed_is_found_and_no_other(run: Path, found: Exchange
 
 
 def moments_of(run: Path, host: str) -> Any:
-    from onethrone.harness.replay.server import JOURNAL, moments
+    from onethrone.harness.replay.server import JOURNAL, replay_steps
 
-    return moments(run / host / JOURNAL)
+    return replay_steps(run / host / JOURNAL)
 
 
 def test_no_message_arrives_before_it_was_sent_and_each_connection_keeps_its_order(found: Exchange) -> None:

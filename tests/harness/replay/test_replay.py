@@ -16,8 +16,8 @@ from onethrone.checker.history import Writer
 from onethrone.harness import UsageError
 from onethrone.harness.replay.messages import exchange
 from onethrone.harness.replay.run import replay_run
-from onethrone.harness.replay.server import Times
-from onethrone.harness.replay.walk import Bound
+from onethrone.harness.replay.server import ClockMap
+from onethrone.harness.replay.stepper import Position
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.harness.workloads.base import ClientError
 from tests.support.ensembles import Servers
@@ -411,7 +411,7 @@ def test_a_walk_may_begin_later_and_shows_the_whole_state_then(recorded: Path) -
 
 
 def test_times_are_mapped_between_the_transitions_of_a_life() -> None:
-    times = Times()
+    times = ClockMap()
     times.begin(1)
     times.add(100, 1000)
     times.add(200, 3000)
@@ -426,4 +426,4 @@ def test_times_are_mapped_between_the_transitions_of_a_life() -> None:
 
 
 def test_a_run_time_is_written_like_any_other_duration() -> None:
-    assert [Bound(text, "--until").ns / 1e9 for text in ("0", "12.5s", "1m", "2h")] == [0, 12.5, 60, 7200]
+    assert [Position(text, "--until").ns / 1e9 for text in ("0", "12.5s", "1m", "2h")] == [0, 12.5, 60, 7200]

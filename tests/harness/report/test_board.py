@@ -23,7 +23,7 @@ pytestmark = pytest.mark.browser
 def failed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, Any]]:
     """The folder of a simulated run that broke promises, and its verdict."""
     folder = tmp_path_factory.mktemp("failed")
-    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), keep=folder)
+    simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
     return folder, json.loads((folder / "results.json").read_text())
 
 

@@ -255,7 +255,7 @@ def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     folder = tmp_path_factory.mktemp("run")
     faults = (Fault("f1", "stop", 2.0, 27.5, "follower"), Fault("f2", "pause", 3.0, 26.0, "leader"))
     schedule = Schedule(1, 5, 45.0, 1.0, 30.0, 38.0, faults)
-    run = simulate(0, bug="leader-silence-ignored", schedule=schedule, keep=folder)
+    run = simulate(0, bug="leader-silence-ignored", schedule=schedule, save_to=folder)
     return build(folder, run.verdict.to_dict())
 
 

@@ -56,7 +56,7 @@ def test_a_cut_in_one_direction_cuts_nobody_off() -> None:
 
 
 def test_a_lost_value_is_shown_where_it_was_acknowledged(tmp_path: Path) -> None:
-    run = simulate(1, bug="sync-commits-lost", keep=tmp_path)
+    run = simulate(1, bug="sync-commits-lost", save_to=tmp_path)
     violation = build(tmp_path, run.verdict.to_dict())["broken"][0]["violations"][0]
     create = run.ops[violation["ops"][0]["index"]]
     assert f"{create.value}, was acknowledged at {timestamp(create.time)}" in violation["cause"]

@@ -107,7 +107,7 @@ def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path:
     """Whoever is sent the file must not blame the real server for a planted bug."""
     folder = tmp_path / "20261201T180000Z"
     folder.mkdir()
-    run = simulate(1, bug="half-quorum", settings=SimulatorSettings(duration_s=31.0), keep=folder)
+    run = simulate(1, bug="half-quorum", settings=SimulatorSettings(duration_s=31.0), save_to=folder)
     page = (folder / "report.html").read_text(encoding="utf-8")
     assert "with the planted bug <bdi>half-quorum</bdi>" in page
     assert f"Onethrone {version.full()}" in page
@@ -119,7 +119,7 @@ def test_a_report_says_what_was_tested_when_where_and_by_which_version(tmp_path:
     assert "2026-12-01 18:00:00 UTC" in (folder / "report.html").read_text(encoding="utf-8")
     fine = tmp_path / "fine"
     fine.mkdir()
-    simulate(1, settings=SimulatorSettings(duration_s=31.0), keep=fine)
+    simulate(1, settings=SimulatorSettings(duration_s=31.0), save_to=fine)
     assert "planted bug" not in (fine / "report.html").read_text(encoding="utf-8").partition("<main>")[0]
 
 

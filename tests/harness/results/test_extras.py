@@ -30,7 +30,7 @@ def fail(monkeypatch: pytest.MonkeyPatch, target: str, error: BaseException) -> 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("run")
-    RECIPE.run(keep=folder)
+    RECIPE.run(save_to=folder)
     return folder
 
 

@@ -17,7 +17,7 @@ from onethrone.harness.cli.onethrone import main
 from onethrone.harness.shrink import case_file
 from onethrone.harness.shrink.catalogue import page
 from onethrone.harness.simulator import trials
-from onethrone.harness.simulator.catalogue import Found, find
+from onethrone.harness.simulator.bug_search import CatalogueResult, find_bug
 from onethrone.harness.simulator.sweep import SweepSpec
 from onethrone.node import bugs
 from tests.support.paths import ROOT, TESTS
@@ -84,10 +84,10 @@ def test_simulate_looks_for_a_bug_until_it_is_found_and_keeps_the_run(
 
 
 def test_a_bug_that_is_not_found_leaves_the_search_unknown() -> None:
-    found = find(SweepSpec(bug="forgets-epoch"), range(100), budget_s=0)
+    found = find_bug(SweepSpec(bug="forgets-epoch"), range(100), budget_s=0)
     assert (found.seed, found.runs) == (None, 0)
-    assert Found((found,)).valid == "unknown"
-    assert "NOT FOUND" in Found((found,)).summary
+    assert CatalogueResult((found,)).valid == "unknown"
+    assert "NOT FOUND" in CatalogueResult((found,)).summary
 
 
 @pytest.mark.parametrize(

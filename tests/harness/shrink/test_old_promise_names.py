@@ -10,7 +10,7 @@ import pytest
 
 from onethrone.harness.campaign.signature import Signature
 from onethrone.harness.shrink import case_file, shrink
-from onethrone.harness.simulator.source_run import given
+from onethrone.harness.simulator.source_run import load_source_run
 from tests.support.paths import TESTS
 
 CASES = TESTS / "bugs"
@@ -29,13 +29,13 @@ def test_a_case_that_names_the_old_promise_fails_with_its_bug_and_passes_without
 def test_a_run_that_broke_the_old_promise_is_shrunk_to_the_part_that_breaks(tmp_path: Path) -> None:
     folder = tmp_path / "run"
     folder.mkdir()
-    case_file.load(CASES / "trunc-skipped.json").run(keep=folder)
+    case_file.load(CASES / "trunc-skipped.json").run(save_to=folder)
     results = json.loads((folder / "results.json").read_text()) if (folder / "results.json").exists() else {}
     violation = {"time": 1, "ops": [1]}
     results["results"] = {"best-history": {"valid": False, "judged": True, "violations": [violation]}}
     (folder / "results.json").write_text(json.dumps(results))
-    assert given(folder).broken == ("leader-history", "durability")
-    done = shrink(folder, tmp_path / "small", runs_max=8, say=lambda text: None, promise="best-history")
+    assert load_source_run(folder).broken == ("leader-history", "durability")
+    done = shrink(folder, tmp_path / "small", runs_max=8, log=lambda text: None, promise="best-history")
     assert done.promise == "durability"
     assert "durability is broken" in done.story
 

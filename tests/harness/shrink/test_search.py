@@ -12,12 +12,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from onethrone.harness.shrink.search import BudgetSpent, Case, Search, Seeds, size
-from onethrone.harness.simulator.knobs import Knobs, draw_knobs
+from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import Fault, When
 from onethrone.nemesis.schedule import Schedule, parse
 
-HARSH = draw_knobs(7)
+HARSH = draw_parameters(7)
 
 
 def case_of(faults: int) -> Case:
@@ -79,7 +79,7 @@ def test_a_fault_is_as_short_as_it_may_be_and_as_early(for_s: float, at_s: float
 def test_what_fails_always_ends_with_nothing_at_all() -> None:
     found = search(stormy(), lambda case: True, acts=True).best
     assert not found.faults
-    assert found.knobs == Knobs()
+    assert found.parameters == SimulationParameters()
     assert (found.schedule.servers, found.schedule.majority_at_s, found.schedule.duration_s) == (3, 1.0, 1.0)
 
 

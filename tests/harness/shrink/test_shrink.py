@@ -23,8 +23,8 @@ from onethrone.harness.campaign.plan import SIMULATOR
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.report.narrative import story
 from onethrone.harness.results import explanation
-from onethrone.harness.shrink import NotReproduced, Shrunk, case_file, shrink
-from onethrone.harness.shrink.failing import Failing
+from onethrone.harness.shrink import NotReproduced, ShrinkResult, case_file, shrink
+from onethrone.harness.shrink.predicate import FailurePredicate
 from onethrone.harness.shrink.search import Case
 from onethrone.harness.simulator.run import judge, simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
@@ -39,15 +39,15 @@ ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a simulated run with a planted bug, which breaks its promise."""
     folder = tmp_path_factory.mktemp("run")
-    ended = simulate(SEED, servers=5, bug=BUG, settings=SimulatorSettings(duration_s=45), keep=folder)
+    ended = simulate(SEED, servers=5, bug=BUG, settings=SimulatorSettings(duration_s=45), save_to=folder)
     assert PROMISE in ended.broken
     return folder
 
 
 @pytest.fixture(scope="module")
-def shrunk(run: Path, tmp_path_factory: pytest.TempPathFactory) -> Shrunk:
+def shrunk(run: Path, tmp_path_factory: pytest.TempPathFactory) -> ShrinkResult:
     said: list[str] = []
-    done = shrink(run, tmp_path_factory.mktemp("shrunk") / "small", runs_max=250, say=said.append)
+    done = shrink(run, tmp_path_factory.mktemp("shrunk") / "small", runs_max=250, log=said.append)
     assert any(" left: " in line for line in said)
     return done
 
@@ -59,7 +59,7 @@ def like_hosts(run: Path, folder: Path) -> Path:
     return folder
 
 
-def test_what_is_left_is_an_ordinary_run_that_breaks_the_same_promise(shrunk: Shrunk, run: Path) -> None:
+def test_what_is_left_is_an_ordinary_run_that_breaks_the_same_promise(shrunk: ShrinkResult, run: Path) -> None:
     assert shrunk.promise == PROMISE
     assert shrunk.faults <= 6 < shrunk.faults_before == len(schedules.load(run / "schedule.json").faults)
     assert len(schedules.load(shrunk.folder / "schedule.json").faults) == shrunk.faults
@@ -71,13 +71,13 @@ def test_what_is_left_is_an_ordinary_run_that_breaks_the_same_promise(shrunk: Sh
     assert not shrunk.interrupted
 
 
-def test_its_journals_replay_to_the_same_violation(shrunk: Shrunk, capsys: pytest.CaptureFixture[str]) -> None:
+def test_its_journals_replay_to_the_same_violation(shrunk: ShrinkResult, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["replay", str(shrunk.folder)])
     assert ended.value.code == 0, capsys.readouterr().out
 
 
-def test_simulate_repeats_it_from_its_folder_alone(shrunk: Shrunk, tmp_path: Path) -> None:
+def test_simulate_repeats_it_from_its_folder_alone(shrunk: ShrinkResult, tmp_path: Path) -> None:
     """Its knobs are not those of its seed any more."""
     again = subprocess.run(
         [*ONETHRONE, "simulate", "--schedule", str(shrunk.folder), "--results", str(tmp_path), "--no-explain"],
@@ -89,14 +89,14 @@ def test_simulate_repeats_it_from_its_folder_alone(shrunk: Shrunk, tmp_path: Pat
     assert (kept / "history.jsonl").read_bytes() == (shrunk.folder / "history.jsonl").read_bytes()
 
 
-def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: Shrunk) -> None:
+def test_the_story_tells_who_led_what_went_wrong_and_what_broke(shrunk: ShrinkResult) -> None:
     assert (shrunk.folder / "story.txt").read_text(encoding="utf-8").strip() == shrunk.story
     assert "leads epoch 1" in shrunk.story
     assert f"{PROMISE} is broken" in shrunk.story
     assert "\n" not in shrunk.story
 
 
-def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: Shrunk, tmp_path: Path) -> None:
+def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: ShrinkResult, tmp_path: Path) -> None:
     words = ["shrink", str(shrunk.folder), "--runs", "2", "--out", str(tmp_path / "small"), "--json"]
     with (tmp_path / "out").open("wb") as out:
         ended = subprocess.run([*ONETHRONE, *words], stdout=out, stderr=subprocess.PIPE, check=False)
@@ -110,7 +110,7 @@ def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: Sh
     assert said["why"] == found.in_words() != []
 
 
-def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: Shrunk, tmp_path: Path) -> None:
+def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: ShrinkResult, tmp_path: Path) -> None:
     """It stands by itself: another folder, nothing beside it."""
     file = shutil.copy(shrunk.test, tmp_path)
 
@@ -131,7 +131,7 @@ def test_the_emitted_test_fails_with_the_bug_and_passes_without_it(shrunk: Shrun
 
 
 def test_more_cores_give_the_same_result(run: Path, tmp_path: Path) -> None:
-    found = [shrink(run, tmp_path / str(jobs), runs_max=12, jobs=jobs, say=lambda text: None).folder for jobs in (1, 2)]
+    found = [shrink(run, tmp_path / str(jobs), runs_max=12, jobs=jobs, log=lambda text: None).folder for jobs in (1, 2)]
     assert (found[0] / "schedule.json").read_bytes() == (found[1] / "schedule.json").read_bytes()
     assert (found[0] / "history.jsonl").read_bytes() == (found[1] / "history.jsonl").read_bytes()
 
@@ -139,7 +139,7 @@ def test_more_cores_give_the_same_result(run: Path, tmp_path: Path) -> None:
 def test_of_a_run_on_hosts_a_world_is_searched_that_breaks_the_promise(run: Path, tmp_path: Path) -> None:
     said: list[str] = []
     hosts = like_hosts(run, tmp_path / "hosts")
-    done = shrink(hosts, tmp_path / "small", runs_max=120, say=said.append)
+    done = shrink(hosts, tmp_path / "small", runs_max=120, log=said.append)
     assert done.promise == PROMISE
     assert done.faults <= done.faults_before
     assert any("looking for a world" in line for line in said)
@@ -148,7 +148,7 @@ def test_of_a_run_on_hosts_a_world_is_searched_that_breaks_the_promise(run: Path
 def test_where_no_world_breaks_it_the_command_says_so(run: Path, tmp_path: Path) -> None:
     hosts = like_hosts(run, tmp_path / "hosts")
     with pytest.raises(NotReproduced, match=f"did not break {PROMISE} in 3 simulated worlds"):
-        shrink(hosts, tmp_path / "small", bug="", runs_max=6, say=lambda text: None)
+        shrink(hosts, tmp_path / "small", bug="", runs_max=6, log=lambda text: None)
     assert not (tmp_path / "small").exists()
     words = ["shrink", str(hosts), "--bug", "none", "--runs", "4", "--out", str(tmp_path / "small")]
     ended = subprocess.run([*ONETHRONE, *words], capture_output=True, text=True, check=False)
@@ -161,7 +161,7 @@ def test_a_budget_that_ends_before_the_first_step_keeps_the_case_that_was_found(
     runs_max: int, run: Path, tmp_path: Path
 ) -> None:
     said: list[str] = []
-    done = shrink(run, tmp_path / "small", runs_max=runs_max, say=said.append)
+    done = shrink(run, tmp_path / "small", runs_max=runs_max, log=said.append)
     assert (done.promise, done.runs, done.whole, done.interrupted) == (PROMISE, runs_max, False, False)
     assert done.faults == done.faults_before
     assert done.test.exists()
@@ -245,20 +245,20 @@ def test_what_cannot_be_shrunk_is_refused_with_the_reason(run: Path, tmp_path: P
     (garbage / "schedule.json").write_bytes(b"\x00\xff")
     assert "schedule.json" in refused(garbage)
     with pytest.raises(UsageError, match="there is something in it already"):
-        shrink(run, run, say=lambda text: None)
+        shrink(run, run, log=lambda text: None)
     with pytest.raises(UsageError, match="did not break convergence"):
-        shrink(run, tmp_path / "small", promise="convergence", say=lambda text: None)
+        shrink(run, tmp_path / "small", promise="convergence", log=lambda text: None)
 
 
 def test_a_run_that_broke_nothing_is_refused(run: Path, tmp_path: Path) -> None:
     fine = tmp_path / "fine"
     fine.mkdir()
-    assert simulate(1, servers=3, settings=SimulatorSettings(duration_s=40), keep=fine).valid is True
+    assert simulate(1, servers=3, settings=SimulatorSettings(duration_s=40), save_to=fine).valid is True
     with pytest.raises(UsageError, match="broke no promise"):
-        shrink(fine, tmp_path / "small", say=lambda text: None)
+        shrink(fine, tmp_path / "small", log=lambda text: None)
     (fine / "results.json").unlink()  # judged anew
     with pytest.raises(UsageError, match="broke no promise"):
-        shrink(fine, tmp_path / "small", say=lambda text: None)
+        shrink(fine, tmp_path / "small", log=lambda text: None)
 
 
 def test_a_run_that_is_refused_leaves_no_folder_in_the_results(run: Path, tmp_path: Path) -> None:
@@ -274,7 +274,7 @@ def test_a_verdict_that_is_none_is_bad_input_and_not_a_run_that_broke_nothing(
     path = tmp_path / "run" / "results.json"
     path.write_text(text, encoding="utf-8")
     with pytest.raises(UsageError) as refused:
-        shrink(tmp_path / "run", tmp_path / "small", say=lambda text: None)
+        shrink(tmp_path / "run", tmp_path / "small", log=lambda text: None)
     assert str(refused.value).startswith(f"{path}: this is not a verdict")
     assert "onethrone check --json" in str(refused.value)
 
@@ -301,8 +301,8 @@ def test_a_fault_is_told_by_what_it_did() -> None:
 
 def test_a_case_has_to_break_the_promise_in_the_same_way() -> None:
     kept = case_file.load(TESTS / "bugs" / "trunc-skipped.json")
-    case = Case(kept.schedule, (kept.seed,), kept.knobs)
-    failing = Failing("durability", kept.bug, kept.settings, runs_max=3)
+    case = Case(kept.schedule, (kept.seed,), kept.parameters)
+    failing = FailurePredicate("durability", kept.bug, kept.settings, runs_max=3)
     (code, *_) = (code for code in failing.outcome(case, kept.seed).codes if CODES[code].promise == "durability")
     failing.code = code
     assert failing.fails(case, kept.seed)

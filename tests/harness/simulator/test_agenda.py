@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import random
 
-from onethrone.harness.simulator.agenda import Agenda, Happening
+from onethrone.harness.simulator.event_queue import Event, EventQueue
 
 
 def test_it_gives_what_a_stable_sort_gives_and_nothing_early() -> None:
-    rng, agenda, now = random.Random(1), Agenda(), 0
-    waiting: list[Happening] = []
+    rng, event_queue, now = random.Random(1), EventQueue(), 0
+    waiting: list[Event] = []
     for _ in range(300):
         for _ in range(rng.randrange(12)):
-            waiting.append(Happening(now + rng.choice((0, 1, 2, 5, 100))))
-            agenda.add(waiting[-1])
+            waiting.append(Event(now + rng.choice((0, 1, 2, 5, 100))))
+            event_queue.add(waiting[-1])
         now += rng.randrange(4)
         due = sorted((one for one in waiting if one.when <= now), key=lambda one: one.when)
         waiting = [one for one in waiting if one.when > now]
-        assert [agenda.take(now) for _ in range(len(due) + 1)] == [*due, None]
+        assert [event_queue.take(now) for _ in range(len(due) + 1)] == [*due, None]

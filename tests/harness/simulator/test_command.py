@@ -21,9 +21,8 @@ from onethrone.harness.cli.run import source_plan
 from onethrone.harness.plan.schema import BoundsPlan, EnsemblePlan, HostsPlan, Plan
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.clock import SECOND
-from onethrone.harness.simulator.inputs import Inputs
-from onethrone.harness.simulator.knobs import Knobs
-from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
@@ -129,7 +128,7 @@ def test_a_run_of_a_hierarchical_ensemble_on_hosts_is_simulated_with_its_groups_
     faults = (Fault("f1", "kill", 2.0, 2.0, "leader"),)
     Schedule(9, 6, 24.0, 1.0, 8.0, 16.0, faults).save(run / "schedule.json")
     assert simulate("--schedule", run, "--seed", 3, "--results", tmp_path / "results") == 0
-    inputs = Inputs.beside(tmp_path / "results" / "latest")
+    inputs = RunInputs.beside(tmp_path / "results" / "latest")
     assert inputs is not None
     assert (inputs.servers, inputs.settings.observers, inputs.settings.tick_ms) == (7, 1, 300)
     assert inputs.settings.groups == ((1, 2, 3), (4, 5, 6))
@@ -317,15 +316,15 @@ def test_an_emptied_plan_of_a_run_on_hosts_is_refused(tmp_path: Path, capsys: py
         ("settings", {"observers": -1}, "settings.observers: from 0 to 50, not -1"),
         ("", {"servers": 1_000_000}, "servers: from 3 to 99, not 1000000"),
         ("", {"seed": -5}, "seed: from 0 to 2147483647, not -5"),
-        ("knobs", {"branches": [[5, 1], [3, 1]]}, "knobs.branches: times rise from 0 on"),
-        ("knobs", {"branches": [[-5, 1]]}, "knobs.branches: times rise from 0 on"),
+        ("parameters", {"branches": [[5, 1], [3, 1]]}, "parameters.branches: times rise from 0 on"),
+        ("parameters", {"branches": [[-5, 1]]}, "parameters.branches: times rise from 0 on"),
     ],
 )
 def test_a_number_of_simulated_json_out_of_bounds_is_refused_with_its_file_and_field(
     at: str, changes: dict[str, Any], says: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     Schedule(1, 3, 30.0, 1.0, 14.0, 22.0, ()).save(tmp_path / "schedule.json")
-    document = msgspec.to_builtins(Inputs(1, 3, "", SimulatorSettings(), Knobs()))
+    document = msgspec.to_builtins(RunInputs(1, 3, "", SimulatorSettings(), SimulationParameters()))
     (document[at] if at else document).update(changes)
     file = tmp_path / "simulated.json"
     file.write_text(json.dumps(document))
@@ -398,7 +397,7 @@ def test_a_run_with_two_branches_at_one_instant_is_repeated_and_branched_again(t
 
     (tmp_path / "run").mkdir()
     recipe = RunRecipe(1, 3, SHORT).branch(SECOND, 9).branch(SECOND, 2)
-    assert recipe.run(keep=tmp_path / "run").history() == again()
+    assert recipe.run(save_to=tmp_path / "run").history() == again()
     assert recipe.branch(3 * SECOND, 5).run().history() == again("--seed", "1", "--branches", "3:5")
 
 

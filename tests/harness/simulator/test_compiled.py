@@ -67,11 +67,11 @@ def test_compiled_servers_give_the_histories_of_the_sources_byte_for_byte(
 
 def failures_of(folder: Path) -> list[str]:
     from onethrone.harness.simulator.branching import RunRecipe
-    from onethrone.harness.simulator.source_run import given
+    from onethrone.harness.simulator.source_run import load_source_run
 
-    run = given(folder)
+    run = load_source_run(folder)
     assert run.seed is not None
-    return list(RunRecipe(run.seed, run.servers, run.schedule, "", run.settings, run.knobs).run().failures)
+    return list(RunRecipe(run.seed, run.servers, run.schedule, "", run.settings, run.parameters).run().failures)
 
 
 def test_a_compiled_server_survives_a_leadership_that_ends_as_it_begins(workers: ProcessPoolExecutor) -> None:

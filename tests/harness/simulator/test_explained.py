@@ -12,8 +12,8 @@ import pytest
 from onethrone.checker.history import Op
 from onethrone.harness import HarnessError
 from onethrone.harness.results import explanation
-from onethrone.harness.simulator import explain, passing_run, turning_point
-from onethrone.harness.simulator.branching import RunRecipe, continued
+from onethrone.harness.simulator import explain
+from onethrone.harness.simulator.branching import RunRecipe, continue_from
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.nemesis.faults import Fault
@@ -30,7 +30,7 @@ def history(run: SimulatedRun) -> bytes:
 
 def test_a_run_continued_by_forking_is_the_run_of_its_recipe_byte_for_byte() -> None:
     recipe = RunRecipe(5, 3, killed_leader()).branch(2 * SECOND, 11)
-    forked = continued(recipe, 5 * SECOND, [1, 2], history)
+    forked = continue_from(recipe, 5 * SECOND, [1, 2], history)
     assert forked == [history(recipe.branch(5 * SECOND, seed).run()) for seed in (1, 2)]
     assert len({*forked, history(recipe.run())}) == 3
 
@@ -44,7 +44,7 @@ def test_a_branch_changes_nothing_before_its_time() -> None:
 
 
 def test_a_run_that_is_over_is_not_continued() -> None:
-    assert continued(RECIPE, 1000 * SECOND, [1], history) == []
+    assert continue_from(RECIPE, 1000 * SECOND, [1], history) == []
 
 
 def test_a_continued_run_that_fails_says_why() -> None:
@@ -52,7 +52,7 @@ def test_a_continued_run_that_fails_says_why() -> None:
         raise ValueError("no summary of this one")
 
     with pytest.raises(HarnessError, match="no summary of this one"):
-        continued(RECIPE, 5 * SECOND, [1], fails)
+        continue_from(RECIPE, 5 * SECOND, [1], fails)
 
 
 # ---- when it became inevitable ---------------------------------------------------------------------------------------
@@ -62,9 +62,9 @@ def test_the_turning_point_is_the_step_after_which_the_others_fail_too(monkeypat
     run = RECIPE.run()
     violation = run.verdict.violations[0]
     last = max(op.time for op in run.ops if op.f == "stopped" and op.time <= violation.time)
-    monkeypatch.setattr(turning_point, "failures", lambda recipe, at, promise: 10 if at > last else 2)
+    monkeypatch.setattr(explain, "count_failures", lambda recipe, at, promise: 10 if at > last else 2)
     with ThreadPoolExecutor(1) as pool:
-        found = turning_point.find(RECIPE, run.ops, violation, pool)
+        found = explain.find_turning_point(RECIPE, run.ops, violation, pool)
     assert found is not None
     assert (found.before, found.after) == (2, 10)
     assert found.at == last
@@ -74,7 +74,7 @@ def test_the_turning_point_is_the_step_after_which_the_others_fail_too(monkeypat
 
 def test_once_the_server_was_killed_its_epoch_is_forgotten_in_every_world() -> None:
     promise = RECIPE.run().verdict.violations[0].promise
-    assert turning_point.failures(RECIPE, round((KILL_AT_S + 1.5) * SECOND), promise) == turning_point.SEEDS
+    assert explain.count_failures(RECIPE, round((KILL_AT_S + 1.5) * SECOND), promise) == explain.SEEDS
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_a_failure_is_called_inevitable_only_where_no_later_continuation_escaped
 
 
 def test_the_report_shows_the_turning_point_and_links_to_the_run_that_passes(tmp_path: Path) -> None:
-    found = explain.explain(RECIPE, RECIPE.run(keep=tmp_path), tmp_path, 1)
+    found = explain.explain(RECIPE, RECIPE.run(save_to=tmp_path), tmp_path, 1)
     page = (tmp_path / "report.html").read_text()
     assert found.difference is not None
     assert 'href="#turned"' in page
@@ -113,7 +113,7 @@ def test_the_nearest_passing_run_is_that_without_the_fault_that_matters() -> Non
     harmless = Fault(id="f0", kind="pause", at_s=2.0, for_s=0.2, targets="follower")
     recipe = RECIPE._replace(schedule=killed_leader(harmless))
     run = recipe.run()
-    found = passing_run.find(recipe, run.ops, run.verdict.violations[0])
+    found = explain.find_passing_run(recipe, run.ops, run.verdict.violations[0])
     assert found is not None
     nearest, difference = found
     assert nearest.schedule is not None
@@ -131,7 +131,7 @@ def test_a_fault_of_many_parts_is_left_out_as_a_whole() -> None:
     run = recipe.run()
     last = run.verdict.violations[-1]
     assert any(op.process == "nemesis" and op.value["fault"] == "f1_2" and op.time < last.time for op in run.ops)
-    found = passing_run.find(recipe, run.ops, last)
+    found = explain.find_passing_run(recipe, run.ops, last)
     assert found is not None
     assert found[1].passing == "without f1 (rolling-restart)"
 
@@ -147,13 +147,13 @@ def reports(*said: tuple[int, str, str]) -> list[Op]:
 def test_another_time_order_or_reason_is_no_difference() -> None:
     here = reports((1, "n1", "LOOKING"), (2, "n2", "LOOKING"), (9, "n1", "LEADING"))
     there = reports((3, "n2", "LOOKING"), (4, "n1", "LOOKING"), (5, "n1", "LEADING"))
-    assert passing_run.first_difference(here, there, "") is None
+    assert explain.first_difference(here, there, "") is None
 
 
 def test_the_difference_that_came_first_is_told_and_may_be_silence() -> None:
     here = reports((1, "n1", "LOOKING"), (2, "n2", "LOOKING"), (9, "n1", "LEADING"))
     there = reports((1, "n1", "LOOKING"), (2, "n2", "LOOKING"), (5, "n2", "LEADING"))
-    found = passing_run.first_difference(here, there, "without f3")
+    found = explain.first_difference(here, there, "without f3")
     assert found is not None
     assert (found.server, found.at, found.op, found.other_op) == ("n2", 5, None, 2)
     assert found.here == "it reports nothing more"

@@ -15,12 +15,12 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.history import Op
-from onethrone.harness.simulator import marks, sweep
+from onethrone.harness.simulator import coverage_points, sweep
 from onethrone.harness.simulator.branching import RunRecipe
-from onethrone.harness.simulator.catalogue import planted
+from onethrone.harness.simulator.bug_search import with_bug
 from onethrone.harness.simulator.guided import mutation, search
-from onethrone.harness.simulator.guided.corpus import KEPT, Corpus
-from onethrone.harness.simulator.guided.mutation import Course, Departure
+from onethrone.harness.simulator.guided.corpus import BRANCH_POINTS_MAX, Corpus
+from onethrone.harness.simulator.guided.mutation import BranchPoint, RunTimes
 from onethrone.harness.simulator.guided.trace import Instant, Trace
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
 from onethrone.harness.simulator.sweep import Batch, Sweep, SweepSpec, SweepTally, run_batch
@@ -36,17 +36,19 @@ def short_runs_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(search, "DRAWN_EVERY", search.RUNS)
 
 
-def departures(count: int) -> Iterator[tuple[Departure, SimulatedRun, random.Random]]:
+def departures(count: int) -> Iterator[tuple[BranchPoint, SimulatedRun, random.Random]]:
     """Of fresh runs, and of runs that left those."""
     rng = random.Random(1)
-    recipe = mutation.fresh(THREE, rng)
+    recipe = mutation.fresh_recipe(THREE, rng)
     for number in range(count):
         trace = Trace()
         run = recipe.run(watch=trace.watch)
-        found = [departure for _, departure in mutation.departures(recipe, run.ops, trace)]
+        found = [departure for _, departure in mutation.branch_points(recipe, run.ops, trace)]
         if found:
             yield rng.choice(found), run, rng
-        recipe = mutation.leaving(rng.choice(found), True, rng) if found and number % 4 else mutation.fresh(THREE, rng)
+        recipe = (
+            mutation.mutate(rng.choice(found), True, rng) if found and number % 4 else mutation.fresh_recipe(THREE, rng)
+        )
 
 
 def said_before(run: SimulatedRun, time: int) -> list[tuple[object, ...]]:
@@ -68,7 +70,7 @@ def test_watching_changes_nothing_of_a_run() -> None:
 def test_a_run_that_leaves_another_is_the_same_up_to_the_instant_and_then_differs() -> None:
     differ = 0
     for departure, earlier, rng in departures(40):
-        later, at = mutation.leaving(departure, rng.random() < 0.5, rng).run(), departure.instant.at
+        later, at = mutation.mutate(departure, rng.random() < 0.5, rng).run(), departure.instant.at
         a_ms_before = at - 1_000_000  # an event that comes twice within it may start a fault early
         assert said_before(later, a_ms_before) == said_before(earlier, a_ms_before)
         differ += said_before(later, at + 2 * 10**9) != said_before(earlier, at + 2 * 10**9)
@@ -78,10 +80,10 @@ def test_a_run_that_leaves_another_is_the_same_up_to_the_instant_and_then_differ
 def test_a_fault_that_is_aimed_at_an_instant_begins_right_after_its_feature_was_reached() -> None:
     rng, outcomes = random.Random(2), []
     for _ in range(8):
-        recipe, trace = mutation.fresh(THREE, rng), Trace()
-        for feature, departure in list(mutation.departures(recipe, recipe.run(watch=trace.watch).ops, trace))[::3]:
+        recipe, trace = mutation.fresh_recipe(THREE, rng), Trace()
+        for feature, departure in list(mutation.branch_points(recipe, recipe.run(watch=trace.watch).ops, trace))[::3]:
             again, at = Trace(), departure.instant.at
-            ops = mutation.leaving(departure, False, rng).run(watch=again.watch).ops
+            ops = mutation.mutate(departure, False, rng).run(watch=again.watch).ops
             hit = any(op.process == "nemesis" and op.type == "invoke" and op.time - at in (0, 1) for op in ops)
             outcomes.append((again.reached.get(feature) == departure.instant, hit))
     assert len(outcomes) >= 30
@@ -97,12 +99,12 @@ def test_what_the_first_election_reached_is_still_news_in_the_storm() -> None:
 
 
 def test_the_corpus_goes_back_to_what_is_rare_and_keeps_the_ways_with_the_fewest_faults() -> None:
-    def by(faults: int, at: int) -> Departure:
-        return Departure(Course(THREE, 0, {}, {}), Instant(at, None), faults)
+    def by(faults: int, at: int) -> BranchPoint:
+        return BranchPoint(RunTimes(THREE, 0, {}, {}), Instant(at, None), faults)
 
     corpus = Corpus(random.Random(1), rarity=1.0)
     for number in range(1000):
-        corpus.add([(("common", "a"), by(1 if number < KEPT else 5, at=1))])
+        corpus.add([(("common", "a"), by(1 if number < BRANCH_POINTS_MAX else 5, at=1))])
     corpus.add([(("rare", "a"), by(7, at=2))])
     chosen = [corpus.choose() for _ in range(2000)]
     assert Counter(departure.instant.at for departure in chosen[:20])[2] >= 18
@@ -118,11 +120,11 @@ def test_the_same_state_is_a_new_feature_when_it_is_reached_from_another() -> No
 
 
 def test_to_aim_at_a_mark_the_corpus_goes_back_to_the_nearest_one_that_was_reached() -> None:
-    nearest, further, *_ = marks.beside("follower-ahead")
+    nearest, further, *_ = coverage_points.neighbors("follower-ahead")
     corpus = Corpus(random.Random(1), rarity=1.0)
 
     def reach(mark: str, at: int) -> set[int]:
-        corpus.add([((mark,), Departure(Course(THREE, 0, {}, {}), Instant(at, None), 1))])
+        corpus.add([((mark,), BranchPoint(RunTimes(THREE, 0, {}, {}), Instant(at, None), 1))])
         return {corpus.aim(["follower-ahead"]).instant.at for _ in range(50)}
 
     assert (reach("half-open", 1), reach("round-jump", 2)) == ({1}, {1, 2}), "these are in other files"
@@ -186,10 +188,10 @@ def test_a_search_that_is_cut_short_counts_the_runs_that_it_made(interrupted: bo
 
 def test_only_a_rare_bug_without_a_schedule_gets_a_guided_search_by_itself() -> None:
     given = SweepSpec(schedule=schedules.Schedule(0, 3, 1, 0, 1, 1, ()))
-    assert planted(SweepSpec(), "zxid-before-quorum").guided
-    assert not planted(SweepSpec(), "zxid-before-quorum", guided=False).guided
-    assert not planted(given, "zxid-before-quorum").guided
-    assert not planted(SweepSpec(), "half-quorum").guided
+    assert with_bug(SweepSpec(), "zxid-before-quorum").guided
+    assert not with_bug(SweepSpec(), "zxid-before-quorum", guided=False).guided
+    assert not with_bug(given, "zxid-before-quorum").guided
+    assert not with_bug(SweepSpec(), "half-quorum").guided
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.harness.simulator import marks
+from onethrone.harness.simulator import coverage_points
 
 
 def test_the_branches_that_a_simulation_should_reach_are_marked_in_the_core_and_in_the_world() -> None:
@@ -19,11 +19,11 @@ def test_the_branches_that_a_simulation_should_reach_are_marked_in_the_core_and_
         "log-compacted",
     }
     world = {"half-open", "write-lost-in-a-crash", "write-kept-in-a-crash", "cut-in-the-middle"}
-    assert core | world <= marks.known()
+    assert core | world <= coverage_points.all_points()
 
 
 def test_what_was_not_reached_is_told_but_not_what_nobody_here_could_reach() -> None:
-    assert marks.BEYOND.keys() <= marks.known()
-    assert set(marks.never([])) == marks.known() - marks.BEYOND.keys()
-    assert "round-jump" not in marks.never(["round-jump"])
-    assert marks.never(marks.known()) == []
+    assert coverage_points.UNREACHABLE.keys() <= coverage_points.all_points()
+    assert set(coverage_points.unreached([])) == coverage_points.all_points() - coverage_points.UNREACHABLE.keys()
+    assert "round-jump" not in coverage_points.unreached(["round-jump"])
+    assert coverage_points.unreached(coverage_points.all_points()) == []

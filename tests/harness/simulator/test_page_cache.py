@@ -36,7 +36,7 @@ def test_a_server_that_does_not_sync_breaks_its_promise_in_power_cuts_and_not_wh
 
 def test_a_run_in_which_a_server_forgot_is_replayed_exactly(tmp_path: Path) -> None:
     case = case_file.load(CASES / "epoch-not-synced.json")
-    case.run(keep=tmp_path)
+    case.run(save_to=tmp_path)
     assert replay_run(tmp_path).same
 
 

@@ -14,10 +14,9 @@ import pytest
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign.plan import CampaignPlan, InSimulator, simulated
 from onethrone.harness.results import version
-from onethrone.harness.simulator.inputs import Inputs
-from onethrone.harness.simulator.knobs import Knobs, draw_knobs, pace, paced
-from onethrone.harness.simulator.run import drawn, run_value, simulate
-from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, pace, paced
+from onethrone.harness.simulator.run import draw_schedule, run_value, simulate
+from onethrone.harness.simulator.simulated_run import RunInputs, SimulatedRun, SimulatorSettings
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
@@ -66,7 +65,7 @@ def test_a_second_run_in_one_process_gives_the_same_and_another_seed_does_not() 
 
 
 def test_keeping_a_run_changes_nothing_of_it(tmp_path: Path) -> None:
-    kept = simulate(3, settings=SHORT, keep=tmp_path)
+    kept = simulate(3, settings=SHORT, save_to=tmp_path)
     assert (tmp_path / "history.jsonl").read_bytes() == simulate(3, settings=SHORT).history()
     assert kept.valid is True
 
@@ -77,7 +76,7 @@ def test_keeping_a_run_changes_nothing_of_it(tmp_path: Path) -> None:
 @pytest.fixture(scope="module")
 def kept(tmp_path_factory: pytest.TempPathFactory) -> tuple[SimulatedRun, Path]:
     folder = tmp_path_factory.mktemp("kept")
-    return simulate(5, bug="half-quorum", keep=folder), folder
+    return simulate(5, bug="half-quorum", save_to=folder), folder
 
 
 def test_the_folders_verdict_is_what_checking_its_history_gives(kept: tuple[SimulatedRun, Path]) -> None:
@@ -104,9 +103,9 @@ def test_check_report_and_replay_work_on_the_folder_and_agree(
 
 def test_the_folder_says_what_the_run_is_a_function_of(kept: tuple[SimulatedRun, Path]) -> None:
     run, folder = kept
-    inputs = Inputs.beside(folder)
+    inputs = RunInputs.beside(folder)
     assert inputs is not None
-    assert (inputs.seed, inputs.servers, inputs.bug, inputs.knobs) == (5, 5, "half-quorum", draw_knobs(5))
+    assert (inputs.seed, inputs.servers, inputs.bug, inputs.parameters) == (5, 5, "half-quorum", draw_parameters(5))
     again = simulate(
         inputs.seed, servers=inputs.servers, schedule=run.schedule, bug=inputs.bug, settings=inputs.settings
     )
@@ -117,52 +116,58 @@ def test_the_folder_says_what_the_run_is_a_function_of(kept: tuple[SimulatedRun,
 
 
 def test_each_seed_turns_its_own_knobs_and_each_of_them_is_off_in_some_worlds_and_on_in_others() -> None:
-    drawn = [draw_knobs(seed) for seed in range(200)]
-    assert len(set(drawn)) == len(drawn)
+    samples = [draw_parameters(seed) for seed in range(200)]
+    assert len(set(samples)) == len(samples)
     may_be_off = (
         "stalls", "resets", "half_open", "sync", "slow_syncs", "drift_ppm", "worst_instant", "restart_crashes",
         "fault_latency", "snap_count", "observers",
     )  # fmt: skip
     for name in may_be_off:
-        off = sum(not getattr(knobs, name) for knobs in drawn)
+        off = sum(not getattr(parameters, name) for parameters in samples)
         assert 20 <= off <= 180, (name, off)
-    assert {knobs.delay_tail for knobs in drawn} == {"narrow", "wide", "heavy"}
-    assert sum(not knobs.kinds for knobs in drawn) > 20
+    assert {parameters.delay_tail for parameters in samples} == {"narrow", "wide", "heavy"}
+    assert sum(not parameters.kinds for parameters in samples) > 20
     deposing = {card.kind for card in storm.deposing()}
-    assert all(set(knobs.kinds) & deposing for knobs in drawn if knobs.kinds)
+    assert all(set(parameters.kinds) & deposing for parameters in samples if parameters.kinds)
 
 
 def test_a_seeds_faults_are_of_its_own_kinds() -> None:
-    narrow = [seed for seed in range(40) if 0 < len(draw_knobs(seed).kinds) <= 6]
+    narrow = [seed for seed in range(40) if 0 < len(draw_parameters(seed).kinds) <= 6]
     assert len(narrow) > 3
     for seed in narrow:
         settings = SimulatorSettings()
-        schedule = drawn(seed, 5, settings, draw_knobs(seed), run_value(seed, 5, "", settings))
+        schedule = draw_schedule(seed, 5, settings, draw_parameters(seed), run_value(seed, 5, "", settings))
         cut = next(fault for fault in schedule.faults if fault.for_s is None)  # of the leader, in every run
-        assert {fault.kind for fault in schedule.faults if fault is not cut} <= set(draw_knobs(seed).kinds)
+        assert {fault.kind for fault in schedule.faults if fault is not cut} <= set(draw_parameters(seed).kinds)
 
 
 @pytest.mark.parametrize(
-    ("knobs", "mark"),
+    ("parameters", "mark"),
     [
-        (Knobs(resets=1.5, half_open=0.8), "half-open"),
-        (Knobs(worst_instant=1.0, sync=200_000), "died-between-two-effects"),
-        (Knobs(worst_instant=1.0), "write-lost-in-a-crash"),
-        (Knobs(worst_instant=1.0), "write-kept-in-a-crash"),
-        (Knobs(snap_count=16, client_rate=8.0), "log-compacted"),
+        (SimulationParameters(resets=1.5, half_open=0.8), "half-open"),
+        (SimulationParameters(worst_instant=1.0, sync=200_000), "died-between-two-effects"),
+        (SimulationParameters(worst_instant=1.0), "write-lost-in-a-crash"),
+        (SimulationParameters(worst_instant=1.0), "write-kept-in-a-crash"),
+        (SimulationParameters(snap_count=16, client_rate=8.0), "log-compacted"),
     ],
 )
-def test_a_knob_that_is_turned_up_does_what_it_is_for_and_turned_down_never_does_it(knobs: Knobs, mark: str) -> None:
+def test_a_knob_that_is_turned_up_does_what_it_is_for_and_turned_down_never_does_it(
+    parameters: SimulationParameters, mark: str
+) -> None:
     kills = [Fault(f"k{n}", "kill", 2.0 + n, 0.5, "leader" if n % 2 else "follower") for n in range(0, 11)]
-    up = [simulate(seed, schedule=_calm(3, *kills), knobs=knobs) for seed in range(3)]
-    down = simulate(0, schedule=_calm(3, *kills), knobs=Knobs())
+    up = [simulate(seed, schedule=_calm(3, *kills), parameters=parameters) for seed in range(3)]
+    down = simulate(0, schedule=_calm(3, *kills), parameters=SimulationParameters())
     assert sum(run.reached.get(mark, 0) for run in up) > 0
     assert mark not in down.reached
     assert all(run.valid is True for run in up)
 
 
 def test_a_server_that_starts_again_may_die_once_more_before_the_fault_is_said_to_be_over() -> None:
-    run = simulate(1, schedule=_calm(3, Fault("k", "kill", 3.0, 1.0, "leader")), knobs=Knobs(restart_crashes=1.0))
+    run = simulate(
+        1,
+        schedule=_calm(3, Fault("k", "kill", 3.0, 1.0, "leader")),
+        parameters=SimulationParameters(restart_crashes=1.0),
+    )
     over = next(op for op in run.ops if op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop")
     lives = [
         op for op in run.ops if op.f == "started" and op.process == over.value["hosts"][0] and op.time <= over.time
@@ -195,11 +200,11 @@ def test_a_run_ends_in_two_acts_the_core_without_those_broken_for_good_and_then_
 
 
 def test_observers_follow_and_never_vote_and_a_seed_may_ask_for_them() -> None:
-    asking = next(seed for seed in range(100) if draw_knobs(seed).observers)
+    asking = next(seed for seed in range(100) if draw_parameters(seed).observers)
     run = simulate(asking, settings=SHORT)
     ensemble = run.ops[0].value["ensemble"]
     observers = {name for name, server in ensemble.items() if server["role"] == "observer"}
-    assert len(observers) == draw_knobs(asking).observers == run.settings.observers
+    assert len(observers) == draw_parameters(asking).observers == run.settings.observers
     assert run.reached["non-voter-asks"]
     assert run.valid is True
     for op in run.ops:
@@ -212,7 +217,7 @@ GROUPS = SimulatorSettings(groups=((1, 2, 3), (4, 5, 6), (7, 8, 9)), weights={9:
 
 
 def test_a_hierarchical_ensemble_is_led_by_quorums_of_its_groups_and_judged_by_them(tmp_path: Path) -> None:
-    run = simulate(2, servers=9, settings=GROUPS, keep=tmp_path)
+    run = simulate(2, servers=9, settings=GROUPS, save_to=tmp_path)
     assert run.valid is True
     quorums = [
         set(op.value["evidence"]["votes"])
@@ -225,7 +230,7 @@ def test_a_hierarchical_ensemble_is_led_by_quorums_of_its_groups_and_judged_by_t
         assert sum(carried) >= 2
     assert min(map(len, quorums)) == 4  # fewer than a majority of nine
     assert not any(op.f == "state" and op.process == "n9" and op.value["role"] == "LEADING" for op in run.ops)
-    inputs = Inputs.beside(tmp_path)
+    inputs = RunInputs.beside(tmp_path)
     assert inputs is not None
     assert inputs.settings == GROUPS
     assert json.loads((tmp_path / "history.jsonl").read_text().splitlines()[0])["value"]["quorum"]["weights"] == {
@@ -251,10 +256,10 @@ def test_servers_that_multiply_their_messages_end_their_run_as_unknown() -> None
 def test_weather_is_as_much_milder_as_a_short_tick_has_shorter_time_outs_and_for_longer_ones_as_it_is() -> None:
     """With delays of up to 300 ms, followers of a leader that waits 200 ms for them come and go (seed 29)."""
     quick = SimulatorSettings(tick_ms=100, max_notification_interval_ms=300, duration_s=20.0)
-    knobs = msgspec.structs.replace(draw_knobs(29), kinds=("partition", "flap", "loss", "rate", "slow"))
-    assert simulate(29, knobs=knobs, settings=quick).broken == []
-    assert paced(knobs, 100).delay * 5 == knobs.delay
-    assert all(paced(knobs, tick_ms) == knobs for tick_ms in (500, 2000))
+    parameters = msgspec.structs.replace(draw_parameters(29), kinds=("partition", "flap", "loss", "rate", "slow"))
+    assert simulate(29, parameters=parameters, settings=quick).broken == []
+    assert paced(parameters, 100).delay * 5 == parameters.delay
+    assert all(paced(parameters, tick_ms) == parameters for tick_ms in (500, 2000))
     assert (pace(100), pace(500), pace(2000)) == (0.2, 1.0, 1.0)
 
 
@@ -263,4 +268,7 @@ def test_a_connection_whose_waiting_messages_were_all_delivered_goes_on(seed: in
     """Its next try came when nothing was left to be sent again, and ended the run."""
     plan = CampaignPlan(simulator=InSimulator(limit_s=31))
     settings = simulated(plan, plan.settings[0], 3)
-    assert simulate(seed, servers=3, settings=settings, knobs=draw_knobs(seed, plan.mixes["network"])).broken == []
+    assert (
+        simulate(seed, servers=3, settings=settings, parameters=draw_parameters(seed, plan.mixes["network"])).broken
+        == []
+    )

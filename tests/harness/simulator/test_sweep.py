@@ -18,8 +18,8 @@ from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.harness.simulator.sweep import (
     BATCH,
     Batch,
-    Done,
-    SeedEnded,
+    BatchResult,
+    SeedResult,
     Sweep,
     SweepSpec,
     SweepTally,
@@ -37,7 +37,7 @@ def counted(monkeypatch: pytest.MonkeyPatch) -> Counter[int]:
     seen: Counter[int] = Counter()
     add = SweepTally.add
 
-    def watched(tally: SweepTally, batch: Batch, done: Done) -> None:
+    def watched(tally: SweepTally, batch: Batch, done: BatchResult) -> None:
         if not batch.canary:
             seen.update(ended.seed for ended in done.ended)
         add(tally, batch, done)
@@ -70,11 +70,11 @@ def test_a_worker_that_is_killed_in_mid_campaign_costs_no_seed_and_none_is_count
 KILLER = 5
 
 
-def kills_its_worker(batch: Batch) -> Done:
+def kills_its_worker(batch: Batch) -> BatchResult:
     """As the real one, but for a seed that takes its process with it."""
     if KILLER in batch.seeds and not batch.canary:
         os.kill(os.getpid(), signal.SIGKILL)
-    return Done(tuple(SeedEnded(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), {}, 0.0)
+    return BatchResult(tuple(SeedResult(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), {}, 0.0)
 
 
 def test_a_seed_that_always_kills_its_worker_is_found_and_unknown_and_all_others_are_counted(
@@ -99,8 +99,8 @@ def test_a_simulator_that_raises_names_its_seed_and_loses_no_other(monkeypatch: 
     assert all("ZeroDivisionError" in ended.failures[0] for ended in done.ended)
 
 
-def quick(batch: Batch) -> Done:
-    return Done(tuple(SeedEnded(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), {}, 0.0)
+def quick(batch: Batch) -> BatchResult:
+    return BatchResult(tuple(SeedResult(seed, True, (), "", 1.0, 1, ()) for seed in batch.seeds), {}, 0.0)
 
 
 @pytest.mark.parametrize("batches", [100, 101, 102, 103])
@@ -155,10 +155,10 @@ def test_a_scheduler_that_is_not_there_is_said(
 # ---- verdicts --------------------------------------------------------------------------------------------------------
 
 
-def _done(*valids: Valid) -> Done:
-    return Done(
+def _done(*valids: Valid) -> BatchResult:
+    return BatchResult(
         tuple(
-            SeedEnded(seed, valid, ("epochs",) if valid is False else (), "", 60.0, 10, ())
+            SeedResult(seed, valid, ("epochs",) if valid is False else (), "", 60.0, 10, ())
             for seed, valid in enumerate(valids)
         ),
         {"round-jump": 2},
@@ -198,8 +198,8 @@ def test_the_canarys_runs_count_for_the_canary_alone() -> None:
 def test_of_many_failing_seeds_the_lowest_that_broke_a_promise_are_named() -> None:
     tally = SweepTally()
     for first in range(400, -1, -40):
-        ended = [SeedEnded(first + n, "unknown" if n % 2 else False, (), "", 1.0, 1, ()) for n in range(40)]
-        tally.add(Batch(SPEC, ()), Done(tuple(ended), {}, 0.0))
+        ended = [SeedResult(first + n, "unknown" if n % 2 else False, (), "", 1.0, 1, ()) for n in range(40)]
+        tally.add(Batch(SPEC, ()), BatchResult(tuple(ended), {}, 0.0))
     named = sorted(ended.seed for ended in tally.failing)
     assert named == list(range(0, 200, 2))
     assert tally.counts == {False: 220, "unknown": 220}

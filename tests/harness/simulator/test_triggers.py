@@ -10,7 +10,7 @@ from onethrone.checker.history import Op
 from onethrone.harness import UsageError
 from onethrone.harness.replay.run import replay_run
 from onethrone.harness.shrink import shrink
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatedRun
 from onethrone.nemesis.faults import Fault, When
@@ -23,7 +23,7 @@ ACCEPTED = When("epoch accepted", within_s=5.0)
 def run_of(*faults: Fault, seed: int = 1, bug: str = "") -> SimulatedRun:
     """In a calm world."""
     schedule = Schedule(seed, 3, 20.0, 1.0, 9.0, 14.0, faults)
-    return simulate(seed, schedule=schedule, bug=bug, knobs=Knobs())
+    return simulate(seed, schedule=schedule, bug=bug, parameters=SimulationParameters())
 
 
 def ops_of(run: SimulatedRun, fault_id: str) -> list[Op]:
@@ -48,7 +48,7 @@ def test_a_vote_lost_on_a_trigger_is_found_shrunk_with_its_trigger_and_replayed(
     assert "stored" in found.broken
 
     found.schedule.save(file)
-    shrunk = shrink(file, tmp_path / "small", bug=bug, promise="stored", say=lambda text: None)
+    shrunk = shrink(file, tmp_path / "small", bug=bug, promise="stored", log=lambda text: None)
     left = load(shrunk.folder / "schedule.json").faults
     assert len(left) <= 3
     assert [fault.when.event for fault in left if fault.when] == ["vote granted"]
@@ -88,7 +88,7 @@ def test_an_armed_fault_makes_no_server_unfit() -> None:
     schedule = Schedule(1, 3, 40.0, 0.4, 20.0, 30.0, (waits, LEADER_DIES))
     alone = Schedule(1, 3, 40.0, 0.4, 20.0, 30.0, (LEADER_DIES,))
     windows = [
-        next(result.stats for result in simulate(1, schedule=one, knobs=Knobs()).verdict.results
+        next(result.stats for result in simulate(1, schedule=one, parameters=SimulationParameters()).verdict.results
              if result.name == "convergence")
         for one in (schedule, alone)
     ]  # fmt: skip

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from onethrone.harness.simulator.carriers import Delayed
 from onethrone.harness.simulator.clients import SimulatedClients
 from onethrone.harness.simulator.clock import MS, SECOND, SimulatedClock
-from onethrone.harness.simulator.ground import SimulatedProcess
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.fault_models import PacketDelay
 from onethrone.harness.simulator.network import WINDOW
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.recorder import MemoryRecorder
+from onethrone.harness.simulator.topology import SimulatedProcess
 from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.node.agent.storage import ACCEPTED, CURRENT
 from onethrone.node.protocol.events import AppendTxns, Dial, Effect, HangUp, Lost, Received, Reply, StoreEpoch, TimerDue
@@ -58,11 +58,11 @@ def test_what_a_cut_path_held_back_arrives_in_order_when_it_is_whole_again() -> 
 
 
 def test_messages_of_one_connection_never_overtake_each_other_however_their_delay_varies() -> None:
-    ensemble = Ensemble(knobs=Knobs(delay=5 * MS, delay_tail="heavy"))
+    ensemble = Ensemble(parameters=SimulationParameters(delay=5 * MS, delay_tail="heavy"))
     leader = ensemble.settle()
     other = next(name for name in ensemble.world.hosts if name != leader)
     path = ensemble.world.network.paths[leader, other]
-    path.faults["f"] = (Delayed.disturb, {"delay_ms": 50, "jitter_ms": 50})
+    path.faults["f"] = (PacketDelay.disturb, {"delay_ms": 50, "jitter_ms": 50})
     path.add_up()
     _, pipe = ensemble.connection(leader, other)
     since = ensemble.world.now
@@ -82,7 +82,7 @@ def test_a_message_that_is_late_is_not_hurried_by_one_behind_it() -> None:
     _, pipe = ensemble.connection(leader, other)
     since = ensemble.world.now
     late, quick = QuorumPacket(PING, 1000, None), QuorumPacket(PING, 1001, None)
-    path.faults["f"] = (Delayed.disturb, {"delay_ms": 400})
+    path.faults["f"] = (PacketDelay.disturb, {"delay_ms": 400})
     path.add_up()
     ensemble.world.network.send(pipe, late)
     path.faults.clear()
@@ -95,7 +95,7 @@ def test_a_message_that_is_late_is_not_hurried_by_one_behind_it() -> None:
 
 
 def test_a_reset_connection_delivers_nothing_more_and_a_half_open_end_learns_of_it_when_it_sends() -> None:
-    ensemble = Ensemble(knobs=Knobs(half_open=1.0))
+    ensemble = Ensemble(parameters=SimulationParameters(half_open=1.0))
     leader = ensemble.settle()
     other = next(name for name in ensemble.world.hosts if name != leader)
     link, _ = ensemble.connection(leader, other)
@@ -180,7 +180,7 @@ def test_of_what_is_under_way_when_a_server_dies_only_a_beginning_arrives() -> N
 
 
 def test_a_dial_that_is_answered_by_a_server_that_dies_at_once_is_lost() -> None:
-    ensemble = Ensemble(knobs=Knobs(delay=5 * MS))
+    ensemble = Ensemble(parameters=SimulationParameters(delay=5 * MS))
     ensemble.settle()
     network, since = ensemble.world.network, ensemble.world.now
     process = ensemble.process("n1")
@@ -195,7 +195,7 @@ def test_a_dial_that_is_answered_by_a_server_that_dies_at_once_is_lost() -> None
 
 
 def test_weather_holds_paths_back_and_resets_connections_and_ends_in_time() -> None:
-    ensemble = Ensemble(knobs=Knobs(stalls=3.0, resets=3.0, half_open=0.5))
+    ensemble = Ensemble(parameters=SimulationParameters(stalls=3.0, resets=3.0, half_open=0.5))
     ensemble.settle()
     ends = ensemble.world.now + 20 * SECOND
     ensemble.world.network.begin_weather(ends)
@@ -231,7 +231,7 @@ def test_a_paused_server_executes_nothing_and_then_what_waited_in_order() -> Non
 
 
 def test_a_server_that_syncs_executes_nothing_and_its_write_is_there_when_it_is_done() -> None:
-    ensemble = Ensemble(knobs=Knobs(sync=200 * MS))
+    ensemble = Ensemble(parameters=SimulationParameters(sync=200 * MS))
     process = ensemble.process("n1")
     ensemble.until(lambda: process.busy is not None)
     assert process.busy is not None
@@ -279,7 +279,7 @@ def test_a_server_doomed_to_die_after_so_many_effects_performs_just_these() -> N
 def test_a_write_that_a_crash_interrupts_is_there_as_a_whole_or_not_at_all_and_both_happen() -> None:
     found = set()
     for seed in range(12):
-        ensemble = Ensemble(seed=seed, knobs=Knobs(sync=100 * MS))
+        ensemble = Ensemble(seed=seed, parameters=SimulationParameters(sync=100 * MS))
         host = ensemble.host("n1")
         while ensemble.process("n1").busy is None:
             ensemble.run(0.001)
@@ -369,7 +369,7 @@ HARMLESS_TO_TCP = ("duplicate",)
 
 @pytest.mark.parametrize("kind", list(KINDS))
 def test_while_a_fault_is_in_force_it_takes_what_its_effects_say_and_then_gives_it_back(kind: str) -> None:
-    ensemble = Ensemble(servers=5, knobs=Knobs(fault_latency=20 * MS))
+    ensemble = Ensemble(servers=5, parameters=SimulationParameters(fault_latency=20 * MS))
     leader = ensemble.settle()
     fault = Fault("f1", kind, 1.0, 4.0, "leader", "isolate" if KINDS[kind].shaped else "", PARAMS.get(kind, {}))
     ensemble.carry_out(fault)
@@ -470,7 +470,7 @@ def test_a_start_that_waited_for_a_pause_does_not_happen_while_another_fault_has
 def test_a_reply_to_another_session_does_not_answer_a_client() -> None:
     ensemble = Ensemble()
     process = ensemble.process(ensemble.settle())
-    clients = SimulatedClients(ensemble.world, MemoryRecorder(lambda: 0), Knobs(), 1)
+    clients = SimulatedClients(ensemble.world, MemoryRecorder(lambda: 0), SimulationParameters(), 1)
     answers: list[int | None] = []
     ensemble.world.pause(process.host)
     clients.ask(process, 7, SYNC_OP, b"", answers.append)

@@ -12,8 +12,8 @@ from onethrone.harness import UsageError
 from onethrone.harness.report.faults import Faults
 from onethrone.harness.report.narrative import story
 from onethrone.harness.shrink.search import Case, Search
-from onethrone.harness.simulator.carriers import CARRIERS
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.fault_models import FAULT_MODELS
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.nemesis.faults import KINDS, Fault, catalogue, check, register, resolve
 from onethrone.nemesis.injector import net
@@ -82,7 +82,7 @@ def search(case: Case, fails: Callable[[Case], bool]) -> Case:
 
 
 def test_the_shrinker_makes_it_simpler_and_keeps_it_where_it_has_to(kind: str) -> None:
-    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (made(kind),)), (7,), Knobs())
+    case = Case(Schedule(7, 5, 60.0, 3.0, 36.0, 48.0, (made(kind),)), (7,), SimulationParameters())
     assert search(case, lambda case: bool(case.faults)).faults[0].kind == "kill"
     kept = search(case, lambda case: [fault.kind for fault in case.faults] == [kind]).faults[0]
     assert kept.params.keys() == PARAMS.keys(), "it needs both"
@@ -96,7 +96,7 @@ def test_a_narrative_and_the_page_on_faults_name_it(kind: str) -> None:
 
 
 def test_a_kind_without_a_carrier_is_refused_by_the_simulator(kind: str) -> None:
-    del CARRIERS[kind]
+    del FAULT_MODELS[kind]
     with pytest.raises(UsageError, match=f"f1: {kind} cannot be simulated"):
         simulate(7, servers=3, schedule=Schedule(7, 3, 30.0, 1.0, 20.0, 25.0, (made(kind),)))
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.base import Ensemble, EventLines, events_of
@@ -74,7 +74,7 @@ def test_each_event_of_a_follower_and_a_leader_is_in_the_log_of_zookeeper() -> N
 
 def test_each_event_is_in_what_our_own_server_reports() -> None:
     kill = Fault("f1", "kill", 2.0, 1.0, "leader")
-    run = simulate(1, schedule=Schedule(1, 3, 14.0, 1.0, 5.0, 9.0, (kill,)), knobs=Knobs())
+    run = simulate(1, schedule=Schedule(1, 3, 14.0, 1.0, 5.0, 9.0, (kill,)), parameters=SimulationParameters())
     reports = [op.value for op in run.ops if op.f == "state"]
     lines = [json.dumps({"f": "state", "value": value}, separators=(",", ":")) for value in reports]
     events = events_of(registry.create("onethrone", None, Ensemble({})))

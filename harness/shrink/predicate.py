@@ -34,7 +34,7 @@ LAST_FAULTS = (1, 2, 4)
 """How many faults before a violation are guessed to be its cause."""
 
 
-class FailingRun(NamedTuple):
+class CaseInputs(NamedTuple):
     """What a run is a function of; this is what travels to another core."""
 
     case: Case
@@ -43,7 +43,7 @@ class FailingRun(NamedTuple):
     settings: SimulatorSettings
 
 
-class CaseEnded(NamedTuple):
+class CaseResult(NamedTuple):
     valid: Valid
     broken: PromiseNames
     """Promises, that of the first violation first."""
@@ -55,20 +55,20 @@ class CaseEnded(NamedTuple):
     """Of the violations, each once, in the order of time."""
 
 
-def carry_out(run: FailingRun) -> CaseEnded:
+def run_case(run: CaseInputs) -> CaseResult:
     ended = simulate(
         run.seed,
         servers=run.case.schedule.servers + run.settings.observers,
         schedule=run.case.schedule,
         bug=run.bug,
         settings=run.settings,
-        knobs=run.case.knobs,
+        parameters=run.case.parameters,
     )
     first: dict[str, Violation] = {}
     for violation in ended.verdict.violations:
         first.setdefault(violation.promise, violation)
     vacuous = ended.valid == "unknown" and ended.verdict.lacks_only_faults
-    return CaseEnded(
+    return CaseResult(
         ended.valid,
         PromiseNames(first),
         vacuous,
@@ -90,7 +90,7 @@ def _suspects(ended: SimulatedRun, violation: Violation) -> tuple[frozenset[str]
     return tuple(sorted(set(map(frozenset, guesses)), key=lambda guess: (len(guess), sorted(guess))))
 
 
-class Failing:
+class FailurePredicate:
     """The predicate of a `Search`, on the simulator.  To be closed."""
 
     def __init__(
@@ -119,7 +119,7 @@ class Failing:
         self._pool: ProcessPoolExecutor | None = None
         if jobs > 1:
             self._pool = make_processes(jobs)
-        self._ahead: dict[tuple[bytes, int], Future[CaseEnded]] = {}
+        self._ahead: dict[tuple[bytes, int], Future[CaseResult]] = {}
 
     def close(self) -> None:
         pool, self._pool = self._pool, None
@@ -145,7 +145,7 @@ class Failing:
         ended = self._ended(case, seed, "")
         return not ended.broken and (self.correct == "unknown" or ended.valid is True or ended.vacuous)
 
-    def outcome(self, case: Case, seed: int) -> CaseEnded:
+    def outcome(self, case: Case, seed: int) -> CaseResult:
         """What is broken in this world."""
         return self._ended(case, seed, self.bug)
 
@@ -167,12 +167,12 @@ class Failing:
         wanted = ((case, seed) for case in cases for seed in _seeds(case)[:seeds])
         for case, seed in islice(wanted, self.ahead_max):
             try:
-                future = self._pool.submit(carry_out, FailingRun(case, seed, self.bug, self.settings))
+                future = self._pool.submit(run_case, CaseInputs(case, seed, self.bug, self.settings))
             except BrokenProcessPool:
                 return
             self._ahead[case.key(), seed] = future
 
-    def _ended(self, case: Case, seed: int, bug: str) -> CaseEnded:
+    def _ended(self, case: Case, seed: int, bug: str) -> CaseResult:
         if self.runs >= self.runs_max or time.monotonic() >= self._until:
             raise BudgetSpent
         self.runs += 1
@@ -183,7 +183,7 @@ class Failing:
                 return signals.result(ahead)
             except BrokenProcessPool:
                 self.close()  # a worker died, of lack of memory or by somebody's hand: we go on alone
-        return carry_out(FailingRun(case, seed, bug, self.settings))
+        return run_case(CaseInputs(case, seed, bug, self.settings))
 
 
 def _seeds(case: Case) -> list[int]:

@@ -31,7 +31,8 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from onethrone.harness.explore.local import (
+from onethrone.harness.explore.canonical import MS, PAST
+from onethrone.harness.explore.server_states import (
     ACCEPTED,
     ACKNOWLEDGED,
     CLOSE,
@@ -53,7 +54,6 @@ from onethrone.harness.explore.local import (
     LocalStep,
     LocalSteps,
 )
-from onethrone.harness.explore.numbering import MS, PAST
 from onethrone.harness.simulator.run import address_of
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.node.config import Config, Member
@@ -89,7 +89,7 @@ class ExplorationBounds(NamedTuple):
     writes: int = 0
 
 
-class Way(msgspec.Struct, gc=False):
+class Transition(msgspec.Struct, gc=False):
     """One way on.  `acts` are what happens to servers, in order: (sid, event, how many effects are performed, or -1 for
     all).  Acts of sid 0 are the world's: (0, (LATER, ns)), (0, (CUT, servers)), (0, (HEAL,)); a death is
     (sid, (DIES,), 0)."""
@@ -102,7 +102,7 @@ class Way(msgspec.Struct, gc=False):
     usual: bool = False
 
 
-Due = tuple[Callable[[State, int, Any], Way], int, Any, int, int]
+EnabledEvent = tuple[Callable[[State, int, Any], Transition], int, Any, int, int]
 """What can happen without a fault and before time passes: a function that makes the way, its arguments besides the
 state, the servers that take part, as bits, and the event's `bit`, or 0 if it is never asleep."""
 
@@ -116,12 +116,12 @@ def bit(sid: int, kind: int, which: int) -> int:
     return 1 << 8 * (3 * which + kind) + sid if which >= 0 else 0
 
 
-def asleep_after(servers: int, due: list[Due]) -> int:
+def asleep_after(servers: int, due: list[EnabledEvent]) -> int:
     """Which of the events that are due are asleep after one that these servers took out of turn."""
     return sum([event for _, _, _, theirs, event in due if theirs < servers and not theirs & servers])
 
 
-class Ensembles:
+class StateSpace:
     """The states of an ensemble of these bounds."""
 
     def __init__(self, bounds: ExplorationBounds, server_class: type[Server], bug: str = "") -> None:
@@ -147,19 +147,19 @@ class Ensembles:
         """Ways that were not taken since they led out of the bounds."""
         self.rounds = 2 * (bounds.epochs + bounds.crashes + bounds.partitions)
         """An election in a higher round is out of the bounds."""
-        self._deaths: list[Way] = []
+        self._deaths: list[Transition] = []
         self._cuts = [2 * side for side in range(1, 1 << (bounds.servers - 1))]
 
-    def anew(self) -> Ensembles:
+    def anew(self) -> StateSpace:
         """The same, with nothing worked out yet."""
-        return Ensembles(self.bounds, self.steps.server_class, self.bug)
+        return StateSpace(self.bounds, self.steps.server_class, self.bug)
 
-    def first(self) -> Way:
+    def first(self) -> Transition:
         """All servers have started, and nothing has arrived yet."""
         bounds = self.bounds
         servers = tuple(self.steps.newcomer(sid) for sid in range(1, bounds.servers + 1))
         state: State = (servers, (), (bounds.crashes, bounds.partitions, bounds.writes, 0, (), 0))
-        way = Way(state)
+        way = Transition(state)
         for sid in range(1, bounds.servers + 1):
             way = self._step(way, sid, (START,))
         self._deaths = []
@@ -187,27 +187,27 @@ class Ensembles:
 
     # ---- what can happen next --------------------------------------------------------------------------------------
 
-    def ways(self, state: State) -> list[Way]:
+    def ways(self, state: State) -> list[Transition]:
         """All of them; the usual one comes first."""
         return [*self.in_order(state)[0], *self.reordered(state, 0)]
 
-    def way(self, state: State, choice: int) -> Way:
+    def way(self, state: State, choice: int) -> Transition:
         """`choice` is a place in `ways`, or `USUAL`."""
         return self.usual(state) if choice == USUAL else self.ways(state)[choice]
 
-    def usual(self, state: State) -> Way:
+    def usual(self, state: State) -> Transition:
         """The usual way, even if it leads out of the bounds.  Some server has to be up."""
         way = self._usual(state, self._due(state))[0]
         self._deaths = []
         return way
 
-    def _usual(self, state: State, due: list[Due]) -> list[Way]:
+    def _usual(self, state: State, due: list[EnabledEvent]) -> list[Transition]:
         if not due:
             return self._later(state)
         happen, at, what, _, _ = due[0]
         return [happen(state, at, what)]
 
-    def in_order(self, state: State) -> tuple[list[Way], bool]:
+    def in_order(self, state: State) -> tuple[list[Transition], bool]:
         """The ways that take no reordering, the usual one first; and whether there may be others."""
         due = self._due(state)
         ways = self._usual(state, due)
@@ -217,7 +217,7 @@ class Ensembles:
         down = self.bounds.crashes and any(self.local[number].server is None for number in state[0])
         return self._within(ways), len(due) > 1 or bool(due and (down or state[2][DIVIDED]))
 
-    def reordered(self, state: State, asleep: int) -> list[Way]:
+    def reordered(self, state: State, asleep: int) -> list[Transition]:
         """The ways that take a reordering, but for events that are asleep."""
         due, ways = self._due(state), []
         for happen, at, what, servers, event in due[1:]:
@@ -227,7 +227,7 @@ class Ensembles:
                     way.asleep = asleep_after(servers, due)
         return self._within([*ways, *(self._recoveries(state) if due else ())])
 
-    def _within(self, ways: list[Way]) -> list[Way]:
+    def _within(self, ways: list[Transition]) -> list[Transition]:
         """These ways, and those on which a server dies in the middle of one, as far as they stay within the bounds."""
         ways += self._deaths
         self._deaths = []
@@ -235,19 +235,19 @@ class Ensembles:
         self.beyond += len(ways) - len(within)
         return within
 
-    def _is_within(self, way: Way) -> bool:
+    def _is_within(self, way: Transition) -> bool:
         for number in way.state[0]:
             local = self.local[number]
             if local.epoch > self.bounds.epochs or local.round > self.rounds:
                 return False
         return True
 
-    def _due(self, state: State) -> list[Due]:
+    def _due(self, state: State) -> list[EnabledEvent]:
         """In the usual order: what arrives, the servers' timers, and connections that give up."""
         servers, links, rest = state
         cut = rest[DIVIDED]
-        due: list[Due] = []
-        expired: list[Due] = []
+        due: list[EnabledEvent] = []
+        expired: list[EnabledEvent] = []
         for at, link in enumerate(links):
             _, _, _, _, _, status, sent, answered, dialler_due, acceptor_due = link
             if not (dialler_due and acceptor_due):
@@ -269,31 +269,33 @@ class Ensembles:
                 due += [(self._timer, sid, name, 1 << sid, bit(sid, TIMEOUT, at)) for at, name in enumerate(names)]
         return due + expired
 
-    def _dial_arrives(self, state: State, at: int, end: int) -> Way:
+    def _dial_arrives(self, state: State, at: int, end: int) -> Transition:
         before, link = _without(state, at)
         if self.local[state[0][link[2] - 1]].server is None:
             return self._step(before, link[1], (LOST, link[3], "Connection refused"))
         return self._connect(before, link)
 
-    def _message_arrives(self, state: State, at: int, end: int) -> Way:
+    def _message_arrives(self, state: State, at: int, end: int) -> Transition:
         servers, links, rest = state
         link = links[at]
         queue, label = link[7 - end], link[3 + end]
         shorter = _with(link, 7 - end, queue[1:])
         if label == UNTOLD:
             return self._accept(_without(state, at)[0], shorter, queue[0])
-        return self._step(Way((servers, _with(links, at, shorter), rest)), link[1 + end], (MESSAGE, label, queue[0]))
+        return self._step(
+            Transition((servers, _with(links, at, shorter), rest)), link[1 + end], (MESSAGE, label, queue[0])
+        )
 
-    def _end_arrives(self, state: State, at: int, end: int) -> Way:
+    def _end_arrives(self, state: State, at: int, end: int) -> Transition:
         before, link = _without(state, at)
         label = link[3 + end]
         return before if label == UNTOLD else self._step(before, link[1 + end], (LOST, label, "closed by the peer"))
 
-    def _connect(self, before: Way, link: Link) -> Way:
+    def _connect(self, before: Transition, link: Link) -> Transition:
         """The dialler hears that it is connected, and the acceptor hears its first message."""
         opened = (*link[:4], UNTOLD, OPEN, (), (), -1, -1)
         servers, links, rest = before.state
-        way = self._step(Way((servers, (*links, opened), rest)), link[1], (CONNECTED, link[3]))
+        way = self._step(Transition((servers, (*links, opened), rest)), link[1], (CONNECTED, link[3]))
         servers, links, rest = way.state
         for at, each in enumerate(links):
             if each[:3] == link[:3] and each[4] == UNTOLD and each[6] and each[6][0] >= 0:
@@ -301,27 +303,27 @@ class Ensembles:
                 return self._accept(way, _with(each, 6, each[6][1:]), each[6][0])
         return way
 
-    def _accept(self, before: Way, link: Link, message: int) -> Way:
+    def _accept(self, before: Transition, link: Link, message: int) -> Transition:
         port, dialler, acceptor = link[:3]
         servers, links, rest = before.state
         label = len(self.local[servers[acceptor - 1]].conns)
         way = replace(before, state=(servers, (*links, _with(link, 4, label)), rest))
         return self._step(way, acceptor, (ACCEPTED, dialler, PORTS[port], message))
 
-    def _timer(self, state: State, sid: int, name: str) -> Way:
-        return self._step(Way(state), sid, (TIMER, name))
+    def _timer(self, state: State, sid: int, name: str) -> Transition:
+        return self._step(Transition(state), sid, (TIMER, name))
 
-    def _give_up(self, state: State, at: int, end: int) -> Way:
+    def _give_up(self, state: State, at: int, end: int) -> Transition:
         before, link = _without(state, at)
         if link[5] != DIALLING and link[4 - end] != GONE:
             changed = list(link)
             changed[3 + end], changed[5], changed[6:10] = GONE, HALF_OPEN, [(), (), -1, -1]
             changed[9 - end] = link[9 - end]
             servers, others, rest = before.state
-            before = Way((servers, (*others, tuple(changed)), rest))
+            before = Transition((servers, (*others, tuple(changed)), rest))
         return self._step(before, link[1 + end], (LOST, link[3 + end], "Connection timed out"))
 
-    def _later(self, state: State) -> list[Way]:
+    def _later(self, state: State) -> list[Transition]:
         """Time passes until something is due.  There is no such way while all servers are down."""
         servers, links, rest = state
         dues = [due for number in servers for due, _ in self.local[number].timers]
@@ -339,7 +341,7 @@ class Ensembles:
                 for link in links
             ]
         )
-        return [Way((servers, links, rest), ((0, (LATER, passed), -1),))]
+        return [Transition((servers, links, rest), ((0, (LATER, passed), -1),))]
 
     def _aged(self, step: Any, number: int, passed: int) -> int:
         return number if self.local[number].server is None else step(number, (LATER, passed)).after
@@ -350,31 +352,31 @@ class Ensembles:
 
     # ---- faults, their ends, and clients ---------------------------------------------------------------------------
 
-    def _faults(self, state: State) -> Iterator[Way]:
+    def _faults(self, state: State) -> Iterator[Transition]:
         servers, links, rest = state
         for number in servers if rest[CRASHES] or rest[WRITES] else ():
             local = self.local[number]
             if rest[CRASHES] and local.server is not None:
-                yield self._die(Way(state, ((local.sid, (DIES,), 0),)), local.sid, self.steps.death(number))
+                yield self._die(Transition(state, ((local.sid, (DIES,), 0),)), local.sid, self.steps.death(number))
             if rest[WRITES] and local.leader > 0:
                 written = _with(rest, WRITES, rest[WRITES] - 1)
                 value = self.bounds.writes - written[WRITES]
-                yield self._step(Way((servers, links, written)), local.sid, (WRITE, value))
+                yield self._step(Transition((servers, links, written)), local.sid, (WRITE, value))
         if rest[PARTITIONS] and not rest[DIVIDED]:
             left = _with(rest, PARTITIONS, rest[PARTITIONS] - 1)
             for cut in self._cuts:
                 held = tuple([self._held_up(link) if self._is_cut(cut, link) else link for link in links])
-                yield Way((servers, held, _with(left, DIVIDED, cut)), ((0, (CUT, cut), -1),))
+                yield Transition((servers, held, _with(left, DIVIDED, cut)), ((0, (CUT, cut), -1),))
 
-    def _recoveries(self, state: State) -> Iterator[Way]:
+    def _recoveries(self, state: State) -> Iterator[Transition]:
         servers, links, rest = state
         for number in servers:
             local = self.local[number]
             if local.server is None and not local.wrong:
-                yield self._step(Way(state), local.sid, (START,))
+                yield self._step(Transition(state), local.sid, (START,))
         if rest[DIVIDED]:
             healed = tuple([(*link[:8], link[8] if link[5] == DIALLING else -1, -1) for link in links])
-            yield Way((servers, healed, _with(rest, DIVIDED, 0)), ((0, (HEAL,), -1),))
+            yield Transition((servers, healed, _with(rest, DIVIDED, 0)), ((0, (HEAL,), -1),))
 
     @staticmethod
     def _held_up(link: Link) -> Link:
@@ -384,7 +386,7 @@ class Ensembles:
 
     # ---- what a step does to the ensemble --------------------------------------------------------------------------
 
-    def _step(self, before: Way, sid: int, event: LocalEvent) -> Way:
+    def _step(self, before: Transition, sid: int, event: LocalEvent) -> Transition:
         """A server is told of an event, and all of its effects are performed; `self._deaths` has the ways on which it
         dies between two of them."""
         step = self.steps.step(before.state[0][sid - 1], event)
@@ -395,13 +397,13 @@ class Ensembles:
         return self._perform(before, sid, event, step, -1)
 
     def _perform(  # noqa: PLR0912 - a branch for each effect
-        self, before: Way, sid: int, event: LocalEvent, step: LocalStep, performed: int
-    ) -> Way:
+        self, before: Transition, sid: int, event: LocalEvent, step: LocalStep, performed: int
+    ) -> Transition:
         servers, links, rest = before.state
         servers = (*servers[: sid - 1], step.after, *servers[sid:])
         acts, wrong = (*before.acts, (sid, event, performed)), before.wrong or step.wrong
         if step.inward:
-            return Way((servers, tuple(sorted(links)), rest), acts, wrong)
+            return Transition((servers, tuple(sorted(links)), rest), acts, wrong)
         mine: dict[int, tuple[list[Any], int]] = {}
         after = []
         for link in links:
@@ -432,7 +434,7 @@ class Ensembles:
             kept[3 + end] = step.names[label]
             after.append(tuple(kept))
         after.sort()
-        return Way((servers, tuple(after), rest), acts, wrong)
+        return Transition((servers, tuple(after), rest), acts, wrong)
 
     def _send(self, link: list[Any], end: int, message: int, cut: int) -> None:
         if link[4 - end] != GONE:
@@ -442,7 +444,7 @@ class Ensembles:
         elif link[5] == HALF_OPEN:
             link[7 - end] = (FIN,)  # a reset
 
-    def _die(self, before: Way, sid: int, dead: int) -> Way:
+    def _die(self, before: Transition, sid: int, dead: int) -> Transition:
         """The server is gone; its peers get what it has sent, or a part, and then the end."""
         servers, links, rest = before.state
         after = []
@@ -480,10 +482,10 @@ def _close(link: list[Any], end: int, how: int) -> bool:
     return True
 
 
-def _without(state: State, at: int) -> tuple[Way, Link]:
+def _without(state: State, at: int) -> tuple[Transition, Link]:
     """The state without one of its connections, and that connection."""
     servers, links, rest = state
-    return Way((servers, links[:at] + links[at + 1 :], rest)), links[at]
+    return Transition((servers, links[:at] + links[at + 1 :], rest)), links[at]
 
 
 def _with(fields: tuple[Any, ...], at: int, value: Any) -> tuple[Any, ...]:

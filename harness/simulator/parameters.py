@@ -34,7 +34,7 @@ class Branch(NamedTuple):
     seed: int
 
 
-class Knobs(msgspec.Struct, frozen=True):
+class SimulationParameters(msgspec.Struct, frozen=True):
     """Times are in nanoseconds, rates in times a second, chances from 0 to 1."""
 
     delay: int = 500 * US
@@ -84,18 +84,18 @@ def pace(tick_ms: int) -> float:
     return min(1.0, tick_ms / ORDINARY_TICK_MS)
 
 
-def paced(knobs: Knobs, tick_ms: int) -> Knobs:
+def paced(parameters: SimulationParameters, tick_ms: int) -> SimulationParameters:
     """The knobs as they work in an ensemble with this tick; a stall's and a slow sync's time go by `pace` as well."""
     by = pace(tick_ms)
     return msgspec.structs.replace(
-        knobs,
-        delay=round(knobs.delay * by),
-        sync=round(knobs.sync * by),
-        start_latency=round(knobs.start_latency * by),
+        parameters,
+        delay=round(parameters.delay * by),
+        sync=round(parameters.sync * by),
+        start_latency=round(parameters.start_latency * by),
     )
 
 
-def draw_knobs(seed: int, kinds: tuple[str, ...] = ()) -> Knobs:
+def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParameters:
     """The knobs of a seed, with these kinds of fault if any are given."""
     rng = random.Random(f"knobs {seed}")
 
@@ -104,7 +104,7 @@ def draw_knobs(seed: int, kinds: tuple[str, ...] = ()) -> Knobs:
         value = math.exp(rng.uniform(math.log(low), math.log(high)))
         return value if rng.random() < chance else 0.0
 
-    knobs = Knobs(
+    parameters = SimulationParameters(
         delay=round(math.exp(rng.uniform(math.log(50), math.log(8_000)))) * US,
         delay_tail=rng.choice(("narrow", "narrow", "wide", "heavy")),
         stalls=round(sometimes(0.4, 0.2, 3), 3),
@@ -120,10 +120,10 @@ def draw_knobs(seed: int, kinds: tuple[str, ...] = ()) -> Knobs:
         client_rate=rng.choice((1.0, 2.0, 4.0, 8.0)),
         workers=rng.choice((1, 3, 5)),
     )
-    knobs = msgspec.structs.replace(knobs, kinds=kinds or _swarm(rng))
+    parameters = msgspec.structs.replace(parameters, kinds=kinds or _swarm(rng))
     shape = random.Random(f"shape {seed}")
     return msgspec.structs.replace(
-        knobs,
+        parameters,
         snap_count=shape.choice((0, 0, 0, 16, 32, 100)),
         observers=shape.choice((0, 0, 0, 0, 0, 0, 1, 2)),
         lasting=shape.choice((0.0, 0.0, 0.3, 0.7)),

@@ -32,13 +32,13 @@ Steps = Iterator[tuple[Schedule | None, str]]
 """Schedules, the simplest first, and in words what each is."""
 
 
-def size(schedule: Schedule, knobs: int) -> tuple[int, ...]:
+def size(schedule: Schedule, parameters: int) -> tuple[int, ...]:
     """`knobs`: how many are turned.  `harness.shrink.search` names the parts."""
     faults = schedule.faults
     return (
         len(faults),
         schedule.servers,
-        knobs,
+        parameters,
         sum(KINDS[fault.kind].simplicity for fault in faults),
         sum(_rank(fault.shape, SIMPLE_SHAPES) for fault in faults),
         sum(_trigger(fault.when) for fault in faults),

@@ -31,7 +31,7 @@ NOW: Final = 1 << 52
 CONN: Final = 1 << 54
 _LOWEST, _TIMES_END, _CONNS_END = 1 << 51, 1 << 53, 1 << 55
 PAST: Final = 2_000 * MS
-"""The longest limit of an ensemble with the settings of `harness.explore.ensemble`."""
+"""The longest limit of an ensemble with the settings of `harness.explore.state_space`."""
 
 _OWN_KEYS = frozenset((int, str, bytes, bool, float, type(None), Notification, QuorumPacket, Vote, Ballot))
 _SHARED = _OWN_KEYS - {int} | {Config, Majority, Hierarchical}

@@ -9,23 +9,22 @@ import msgspec
 from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
 from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
-from onethrone.harness.simulator.inputs import INPUTS, Inputs
-from onethrone.harness.simulator.simulated_run import NAME, SimulatedRun
+from onethrone.harness.simulator.simulated_run import INPUTS, NAME, RunInputs, SimulatedRun
 
 
-def write(run: SimulatedRun, folder: Path) -> None:
+def save_run(run: SimulatedRun, folder: Path) -> None:
     """Writes all but the servers' journals and logs, which the world wrote as it went.  OSError: no room."""
     (folder / "plan.toml").write_text(plan_of(run).to_toml(), encoding="utf-8")
-    write_recipe(run, folder)
+    save_recipe(run, folder)
     (folder / "history.jsonl").write_bytes(run.history())
     verdict_file.write(run.verdict, folder / "results.json")
     report_run(folder, run.verdict)
 
 
-def write_recipe(run: SimulatedRun, folder: Path) -> None:
+def save_recipe(run: SimulatedRun, folder: Path) -> None:
     """Writes the two files that `onethrone simulate --schedule` repeats the run from.  OSError: no room."""
     run.schedule.save(folder / "schedule.json")
-    inputs = Inputs(run.seed, run.servers, run.bug, run.settings, run.knobs)
+    inputs = RunInputs(run.seed, run.servers, run.bug, run.settings, run.parameters)
     (folder / INPUTS).write_bytes(msgspec.json.format(msgspec.json.encode(inputs), indent=1) + b"\n")
 
 

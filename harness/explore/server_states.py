@@ -10,7 +10,7 @@ and an event (`LocalStep`).  An ensemble's state holds these numbers, and copyin
 3.  Effects are what others can notice, in order.  `LocalStep.dead_after` has the server's state if it dies after so
     many of them.
 4.  `wrong` is a first suspicion that a promise is broken, in words.  It accuses nobody: the checkers judge the history
-    of the run (`harness.explore.retelling`).  It only has to miss nothing that they would find.
+    of the run (`harness.explore.counterexample`).  It only has to miss nothing that they would find.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from onethrone.harness.explore.numbering import CONN, NOW, key, number_of, renumbered
+from onethrone.harness.explore.canonical import CONN, NOW, key, number_of, renumbered
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
 from onethrone.node.config import Config
 from onethrone.node.protocol.core import BROADCAST, DISCOVERY
@@ -68,7 +68,7 @@ class Connection(NamedTuple):
     dialled: bool
 
 
-class Promised(NamedTuple):
+class ReportedEpochs(NamedTuple):
     """What a server reported last: its epochs, and the epoch that it granted, with the leader."""
 
     accepted: int = 0
@@ -83,7 +83,13 @@ class LocalState:
                  "timers", "wrong")  # fmt: skip
 
     def __init__(
-        self, sid: int, server: Server | None, disk: Disk, conns: tuple[Connection, ...], said: Promised, wrong: str
+        self,
+        sid: int,
+        server: Server | None,
+        disk: Disk,
+        conns: tuple[Connection, ...],
+        said: ReportedEpochs,
+        wrong: str,
     ) -> None:
         self.sid = sid
         self.server = server
@@ -142,7 +148,7 @@ class LocalSteps:
 
     def newcomer(self, sid: int) -> int:
         """A server that never ran, with an empty disk."""
-        return self._number(sid, None, Disk(Durable(0, 0, 0, b"", ())), (), Promised())
+        return self._number(sid, None, Disk(Durable(0, 0, 0, b"", ())), (), ReportedEpochs())
 
     def step(self, state: int, event: LocalEvent) -> LocalStep:
         found = self._steps.get((state, event))
@@ -162,7 +168,7 @@ class LocalSteps:
         if event[0] == LATER:
             server = renumbered(state.server, event[1], {})
             server.now = NOW
-            forget(server)
+            clear_dead_fields(server)
             same = tuple(range(len(conns)))
             return LocalStep(self._number(sid, server, state.disk, state.conns, state.said), (), same, (), (), "")
         try:
@@ -189,7 +195,7 @@ class LocalSteps:
         effects: list[Effect] = []
         if event[0] == LOST:
             conns[event[1]] = None
-        for told in told_as(event, self.messages, [CONN + label for label in range(len(conns))]):
+        for told in core_events(event, self.messages, [CONN + label for label in range(len(conns))]):
             effects += server.step(NOW, told)
         return server, effects
 
@@ -232,7 +238,7 @@ class LocalSteps:
                 server, 0, {CONN + label: CONN + name for label, name in enumerate(names) if name != GONE}
             )
         server.next_conn = CONN
-        forget(server)
+        clear_dead_fields(server)
         after = self._number(state.sid, server, disk, tuple([conn for conn, _ in order]), said)
         return LocalStep(
             after, tuple(noticed), tuple(names), tuple(dead), tuple(up_to), wrong, not (noticed or renames)
@@ -264,7 +270,7 @@ class LocalSteps:
         self.messages.setdefault(number, message)
         return number
 
-    def _dead(self, sid: int, disk: Disk, said: Promised, wrong: str) -> int:
+    def _dead(self, sid: int, disk: Disk, said: ReportedEpochs, wrong: str) -> int:
         """A server that dies now.  What it said must be on its disk."""
         epochs = disk.epochs
         if epochs["acceptedEpoch"] < said.accepted or epochs["currentEpoch"] < said.current:
@@ -277,7 +283,7 @@ class LocalSteps:
         server: Server | None,
         disk: Disk,
         conns: tuple[Connection, ...],
-        said: Promised,
+        said: ReportedEpochs,
         wrong: str = "",
     ) -> int:
         number = number_of((sid, key(server), key(disk), conns, said, wrong))
@@ -286,7 +292,7 @@ class LocalSteps:
         return number
 
 
-def forget(server: Server) -> None:
+def clear_dead_fields(server: Server) -> None:
     """Takes out of a state what the core never reads again before it writes it anew.
 
     A planted bug may read what the correct server does not, so of its states only the count of half ticks is cut.
@@ -322,7 +328,7 @@ def forget(server: Server) -> None:
 _SOME = Notification(0, 0, 0, 0, 0, 0, None)
 
 
-def told_as(event: LocalEvent, messages: Mapping[int, Any], conns: list[int]) -> list[Event]:
+def core_events(event: LocalEvent, messages: Mapping[int, Any], conns: list[int]) -> list[Event]:
     """What a core is told: `conns` has the ids of its connections, by label; of an accepted one it is the last."""
     kind = event[0]
     if kind == MESSAGE:
@@ -342,10 +348,10 @@ def told_as(event: LocalEvent, messages: Mapping[int, Any], conns: list[int]) ->
 # ---- suspicions ----------------------------------------------------------------------------------------------------
 
 
-def said_in(report: Report, before: Promised) -> Promised:
+def said_in(report: Report, before: ReportedEpochs) -> ReportedEpochs:
     granted = report.granted
     vote = before.granted if granted is None else (granted["epoch"], granted["to"])
-    return Promised(report.value["accepted_epoch"], report.value["current_epoch"], vote)
+    return ReportedEpochs(report.value["accepted_epoch"], report.value["current_epoch"], vote)
 
 
 def _serves(reported: Mapping[str, Any]) -> tuple[int, int]:
@@ -370,7 +376,7 @@ def unproven(before: Mapping[str, Any], value: Mapping[str, Any]) -> str:
     return f"server {value['sid']} leads without {missing[0]}" if missing else ""
 
 
-def suspicion(before: Promised, report: Report, server: Server) -> str:
+def suspicion(before: ReportedEpochs, report: Report, server: Server) -> str:
     """What is odd in a report, given what the same server said before."""
     value, now = report.value, said_in(report, before)
     if now.accepted < before.accepted or now.current < before.current or now.current > now.accepted:

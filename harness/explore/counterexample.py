@@ -17,10 +17,21 @@ import msgspec
 
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import HarnessError
-from onethrone.harness.explore.ensemble import DIVIDED, SETTINGS, Ensembles, State, Way
-from onethrone.harness.explore.local import ACCEPTED, CUT, DIAL, DIES, GONE, LATER, START, WRITE, LocalEvent, told_as
-from onethrone.harness.explore.numbering import MS
-from onethrone.harness.explore.waiting import STEPS_MAX
+from onethrone.harness.explore.canonical import MS
+from onethrone.harness.explore.convergence import STEPS_MAX
+from onethrone.harness.explore.server_states import (
+    ACCEPTED,
+    CUT,
+    DIAL,
+    DIES,
+    GONE,
+    LATER,
+    START,
+    WRITE,
+    LocalEvent,
+    core_events,
+)
+from onethrone.harness.explore.state_space import DIVIDED, SETTINGS, State, StateSpace, Transition
 from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan
 from onethrone.harness.report import report_run
 from onethrone.harness.results import verdict_file
@@ -59,10 +70,10 @@ class _Retold:
         self.accepted = self.lives = self.events = 0
 
 
-class Retelling:
+class PathRunner:
     """One way through the states of `ensembles`; `folder` gets the servers' journals."""
 
-    def __init__(self, ensembles: Ensembles, folder: Path | None) -> None:
+    def __init__(self, ensembles: StateSpace, folder: Path | None) -> None:
         self.ensembles = ensembles
         self.bug = ensembles.bug
         self.now = 0
@@ -92,7 +103,7 @@ class Retelling:
         self._end()
         return judge(self.record.ops)
 
-    def _take(self, way: Way) -> Way:
+    def _take(self, way: Transition) -> Transition:
         for sid, event, performed in way.acts:
             if sid:
                 self._act(sid, event, performed)
@@ -192,7 +203,7 @@ class Retelling:
             told.accepted += 2
             told.conns.append(told.accepted)
         effects: list[Effect] = []
-        for each in told_as(event, self.ensembles.steps.messages, told.conns):
+        for each in core_events(event, self.ensembles.steps.messages, told.conns):
             answer = told.server.step(self.now, each)
             if told.journal is not None:
                 told.journal.step(self.now, each, answer)
@@ -275,9 +286,9 @@ class Retelling:
         return Schedule(0, self.ensembles.bounds.servers, over + 25, 0, over + 1, over + 13, faults)
 
 
-def keep(ensembles: Ensembles, choices: Sequence[int], folder: Path, command: str) -> Verdict:
+def save_counterexample(ensembles: StateSpace, choices: Sequence[int], folder: Path, command: str) -> Verdict:
     """Make an ordinary run's folder of the way; `command` finds it again.  Raises OSError."""
-    retelling = Retelling(ensembles, folder)
+    retelling = PathRunner(ensembles, folder)
     verdict = retelling.retell(choices)
     schedule = retelling.schedule()
     plan = Plan(

@@ -10,13 +10,14 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from onethrone.harness.simulator.agenda import Agenda, Call, Happening
 from onethrone.harness.simulator.clock import SimulatedClock
+from onethrone.harness.simulator.event_queue import Call, Event, EventQueue
 from onethrone.harness.simulator.page_cache import PageCache
 from onethrone.node.agent.journal import Journal
 from onethrone.node.agent.storage import Disk, StorageEffect
 from onethrone.node.config import Config
-from onethrone.node.protocol.events import Durable, Effect, Event
+from onethrone.node.protocol.events import Durable, Effect
+from onethrone.node.protocol.events import Event as CoreEvent
 from onethrone.node.protocol.server import Server
 from onethrone.node.wire.messages import Message
 
@@ -214,7 +215,7 @@ class SimulatedProcess:
         """Its open ends of connections, also those that it has not heard of yet."""
         self.timers: dict[str, int] = {}
         """Due, by its own clock."""
-        self.wakes: dict[str, Happening] = {}
+        self.wakes: dict[str, Event] = {}
         """When each timer is looked at next."""
         self.next = 2
         self.last = 0
@@ -231,12 +232,12 @@ class SimulatedProcess:
         return conn
 
 
-class Ground:
-    """Time and the hosts.  `pace` is what times of the world are multiplied with (`harness.simulator.knobs.pace`)."""
+class Topology:
+    """Time and the hosts.  `pace` is what times of the world are multiplied with (`harness.simulator.parameters.pace`)."""
 
     def __init__(self, hosts: dict[str, SimulatedHost], pace: float) -> None:
         self.now = 0
-        self.agenda = Agenda()
+        self.event_queue = EventQueue()
         self.marks: dict[str, int] = {}
         """Coverage marks that were reached, and how often."""
         self.hosts = hosts
@@ -245,12 +246,12 @@ class Ground:
 
     def at(self, when: int, do: Callable[..., None], *arguments: Any) -> None:
         """`do` is called with these arguments at this time."""
-        self.agenda.add(Call(when, do, arguments))
+        self.event_queue.add(Call(when, do, arguments))
 
     def reached(self, mark: str) -> None:
-        """A rare branch of the core, or one of the world's cruelties, happened (`harness.simulator.marks`)."""
+        """A rare branch of the core, or one of the world's cruelties, happened (`harness.simulator.coverage_points`)."""
         self.marks[mark] = self.marks.get(mark, 0) + 1
 
-    def tell(self, process: SimulatedProcess, event: Event | ClientRead) -> None:
+    def tell(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
         """The process gets an event, now or as soon as it executes again; a world says how."""
         raise NotImplementedError

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 
-class Happening:
+class Event:
     """Something that happens at `when`, in nanoseconds.  It can be added to an agenda once."""
 
     __slots__ = ("child", "number", "sibling", "when")
@@ -21,14 +21,14 @@ class Happening:
     def __init__(self, when: int) -> None:
         self.when = when
         self.number = 0
-        self.child: Happening | None = None
-        self.sibling: Happening | None = None
+        self.child: Event | None = None
+        self.sibling: Event | None = None
 
     def happen(self) -> None:
         raise NotImplementedError
 
 
-class Call(Happening):
+class Call(Event):
     """A function is called.  What happens very often has a class of its own, which is faster."""
 
     __slots__ = ("arguments", "do")
@@ -43,23 +43,23 @@ class Call(Happening):
         do(*self.arguments)
 
 
-class Agenda:
+class EventQueue:
     def __init__(self) -> None:
         self.added = 0
-        self._first: Happening | None = None
+        self._first: Event | None = None
 
-    def add(self, happening: Happening) -> None:
+    def add(self, happening: Event) -> None:
         self.added += 1
         happening.number = self.added
         self._first = happening if self._first is None else _meld(self._first, happening)
 
-    def take(self, until: int) -> Happening | None:
+    def take(self, until: int) -> Event | None:
         """Removes the next thing and returns it, unless it happens after `until`."""
         first = self._first
         if first is None or first.when > until:
             return None
         child, first.child = first.child, None
-        pairs: Happening | None = None
+        pairs: Event | None = None
         while child is not None:  # two by two, into a list that begins with the last pair
             pair, other, child = child, child.sibling, None
             if other is not None:
@@ -74,7 +74,7 @@ class Agenda:
         return first
 
 
-def _meld(one: Happening, other: Happening) -> Happening:
+def _meld(one: Event, other: Event) -> Event:
     """The earlier of the two, with the later as its child."""
     if other.when < one.when or (other.when == one.when and other.number < one.number):
         one, other = other, one

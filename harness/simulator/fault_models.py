@@ -1,17 +1,17 @@
 """What each kind of fault does to a simulated world, and how it is taken back.
 
-The model.  A `Carrier` is to the world what an injector is to a host: it carries out its kind on one host, and calls
-`done` with the evidence when that is in effect.  `CARRIERS` has one for each kind, under the kind's name; a kind that
+The model.  A `FaultModel` is to the world what an injector is to a host: it carries out its kind on one host, and calls
+`done` with the evidence when that is in effect.  `FAULT_MODELS` has one for each kind, under the kind's name; a kind that
 is not in it cannot be simulated.  The rules are the injector's:
 
 1.  What two faults hold is given back when the last of them is over.
-2.  A host that dies (`HostKilled`) is cut off before its server is gone, so no peer gets a reset.
+2.  A host that dies (`HostKill`) is cut off before its server is gone, so no peer gets a reset.
 3.  A server that is started while a fault pauses it begins when that fault is over, unless another has it down by then.
 4.  A server that is stopped gracefully while it stands still is killed.
 
-A server may be killed at the worst instant for it (`Knobs.worst_instant`), unless the fault has chosen the instant
+A server may be killed at the worst instant for it (`SimulationParameters.worst_instant`), unless the fault has chosen the instant
 itself (`when`).  One that starts again may die soon after,
-and be started once more, before the fault is said to be over (`Knobs.restart_crashes`).
+and be started once more, before the fault is said to be over (`SimulationParameters.restart_crashes`).
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from collections.abc import Callable
 from typing import Any
 
 from onethrone.harness.simulator.clock import MS, ORDINARY
-from onethrone.harness.simulator.ground import Path, SimulatedHost, SimulatedProcess
-from onethrone.harness.simulator.knobs import Knobs
+from onethrone.harness.simulator.parameters import SimulationParameters
+from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
 from onethrone.nemesis.faults import Resolved
 from onethrone.nemesis.kinds.base import Params
@@ -31,30 +31,30 @@ from onethrone.node.agent.storage import Disk
 from onethrone.node.protocol.events import StepDown
 
 Evidence = dict[str, Any]
-Done = Callable[[Evidence], None]
+OnDone = Callable[[Evidence], None]
 
 
-class Stage:
+class FaultContext:
     """What carriers work on: the world, how harsh it is, and the source of their choices."""
 
-    def __init__(self, world: World, knobs: Knobs, random: random.Random) -> None:
+    def __init__(self, world: World, parameters: SimulationParameters, random: random.Random) -> None:
         self.world = world
-        self.knobs = knobs
+        self.parameters = parameters
         self.random = random
 
 
-class Carrier:
+class FaultModel:
     """Carries out one kind of fault; made once for each run."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: FaultContext) -> None:
         self.stage = stage
         self.world = stage.world
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         """The fault comes into effect on the host."""
         raise NotImplementedError
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         """The host gives back what the fault took."""
         raise NotImplementedError
 
@@ -62,10 +62,10 @@ class Carrier:
 # ---- servers down --------------------------------------------------------------------------------------------------
 
 
-class Killed(Carrier):
+class Kill(FaultModel):
     """The server is killed, and started again."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.down[resolved.fault.id] = None
         process = host.process
         if process is None:
@@ -75,18 +75,18 @@ class Killed(Carrier):
         self.put_down(process, exact=resolved.fault.when is not None)
 
     def put_down(self, process: SimulatedProcess, exact: bool) -> None:
-        if not exact and self.stage.random.random() < self.stage.knobs.worst_instant:
+        if not exact and self.stage.random.random() < self.stage.parameters.worst_instant:
             self.world.doom_to_die(process)
         else:
             self.world.kill(process)
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
-        world, random, knobs = self.world, self.stage.random, self.stage.knobs
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
+        world, random, parameters = self.world, self.stage.random, self.stage.parameters
         del host.down[resolved.fault.id]
         if host.down:
             done({"held_down_by": list(host.down)})
             return
-        crashes = 1 + (random.random() < 0.3) if random.random() < knobs.restart_crashes else 0
+        crashes = 1 + (random.random() < 0.3) if random.random() < parameters.restart_crashes else 0
 
         def start(crashes: int) -> None:
             if host.down:  # another fault has it by now
@@ -101,12 +101,12 @@ class Killed(Carrier):
                 done({"lives": host.lives})
 
         def again(crashes: int) -> None:
-            world.at(world.now + 1 + round(random.random() * knobs.start_latency), start, crashes)
+            world.at(world.now + 1 + round(random.random() * parameters.start_latency), start, crashes)
 
         again(crashes)
 
 
-class StoppedGracefully(Killed):
+class GracefulStop(Kill):
     """The server is stopped gracefully, and started again."""
 
     def put_down(self, process: SimulatedProcess, exact: bool) -> None:
@@ -116,34 +116,34 @@ class StoppedGracefully(Killed):
             self.world.stop(process)
 
 
-class StartedCold(StoppedGracefully):
+class ColdStart(GracefulStop):
     """The server is killed or stopped gracefully, as the fault says, and started again."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         self._gracefully = resolved.fault.params.get("how") == "stop"
-        super().begin(resolved, host, done)
+        super().inject(resolved, host, done)
 
     def put_down(self, process: SimulatedProcess, exact: bool) -> None:
         if self._gracefully:
             super().put_down(process, exact)
         else:
-            Killed.put_down(self, process, exact)
+            Kill.put_down(self, process, exact)
 
 
-class HostKilled(Killed):
+class HostKill(Kill):
     """The host is cut off, and then loses its power: its server dies, and what was not synced is gone."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         self._isolate(host, +1)
         host.loses_power = True
         if host.process is None:
             host.cut_power(self.world.now)
-        super().begin(resolved, host, done)
+        super().inject(resolved, host, done)
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         self._isolate(host, -1)
         host.loses_power = False
-        super().end(resolved, host, done)
+        super().undo(resolved, host, done)
 
     def _isolate(self, host: SimulatedHost, change: int) -> None:
         for (a, b), path in self.world.network.paths.items():
@@ -154,28 +154,28 @@ class HostKilled(Killed):
 # ---- servers that stand still --------------------------------------------------------------------------------------
 
 
-class Paused(Carrier):
+class Pause(FaultModel):
     """The server executes nothing."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.paused[resolved.fault.id] = None
         self.world.pause(host)
         done({"states": ["T"]})
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         del host.paused[resolved.fault.id]
         self.world.resume(host)
         done({"states": ["T" if host.paused else "R"]})
 
 
-class FullDisk(Carrier):
+class FullDisk(FaultModel):
     """No write succeeds, which ends the server at its next one; if that came, it is started again."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.unwritable[resolved.fault.id] = "no space left"
         done({"free_bytes": 0})
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         del host.unwritable[resolved.fault.id]
         ended = host.process is None and not host.down and not host.unwritable
         if ended:
@@ -186,77 +186,77 @@ class FullDisk(Carrier):
 class FailingDisk(FullDisk):
     """The same, for another reason."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.unwritable[resolved.fault.id] = "I/O error"
         done({"write_error": "I/O error"})
 
 
-class SlowDisk(Carrier):
+class SlowDisk(FaultModel):
     """Each write takes longer, and the server stands still for it."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.disk_delay += round(resolved.fault.params["delay_ms"] * MS)
         done({"write_ms": host.disk_delay / MS})
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.disk_delay -= round(resolved.fault.params["delay_ms"] * MS)
         done({"write_ms": host.disk_delay / MS})
 
 
-class LyingDisk(Killed):
+class LyingDisk(Kill):
     """At the end the server is killed, and started again with the files that it had at the beginning."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: FaultContext) -> None:
         super().__init__(stage)
         self._kept: dict[str, dict[str, Disk]] = {}
         """By host and fault in force: what the disk really holds."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         kept = self._kept.setdefault(host.name, {})
         kept[resolved.fault.id] = next(iter(kept.values()), host.disk).copy()
         done({"write_kept": False})
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.down[resolved.fault.id] = None
         if host.process is not None:
             self.world.kill(host.process)
         host.disk, host.forgot = self._kept[host.name].pop(resolved.fault.id), True
         if host.unsynced is not None:
             host.unsynced.go_back_to(host.disk)
-        super().end(resolved, host, done)
+        super().undo(resolved, host, done)
 
 
-class SteppedDown(Carrier):
+class StepDownRequest(FaultModel):
     """The server is asked to give up the lead."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         process = host.process
         if process is not None:
             self.world.tell(process, StepDown())
         done({"asked": process is not None})
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         done({})
 
 
 # ---- links ---------------------------------------------------------------------------------------------------------
 
 
-class OnPaths(Carrier):
+class LinkFault(FaultModel):
     """Does something to what comes to the host over the links of the fault, and counts the packets that it hits."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: FaultContext) -> None:
         super().__init__(stage)
         self._hit: dict[tuple[str, str], int] = {}
         """By fault in force and host: how many packets its paths had hit before."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         paths = self.paths(resolved, host)
         self._hit[resolved.fault.id, host.name] = sum(path.hit for path in paths)
         self.disturb_all(resolved, host, paths)
         done({"links": len(paths)})
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         paths = self.paths(resolved, host)
         self.leave_all(resolved, host, paths)
         hit = sum(path.hit for path in paths) - self._hit.pop((resolved.fault.id, host.name))
@@ -274,7 +274,7 @@ class OnPaths(Carrier):
         raise NotImplementedError
 
 
-class Cut(OnPaths):
+class Partition(LinkFault):
     """The links drop everything."""
 
     def disturb_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
@@ -286,7 +286,7 @@ class Cut(OnPaths):
             path.blocked -= 1
 
 
-class Held(OnPaths):
+class HeldLinks(LinkFault):
     """The links hold everything back, and deliver it at once when the fault is over."""
 
     def disturb_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
@@ -298,10 +298,10 @@ class Held(OnPaths):
             self.world.network.let_go(path)
 
 
-class Flapping(OnPaths):
+class FlappingLinks(LinkFault):
     """The links drop everything, and then nothing, in turn."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: FaultContext) -> None:
         super().__init__(stage)
         self._cut: dict[tuple[str, str], bool] = {}
         """By fault in force and host: whether its links are cut now."""
@@ -328,7 +328,7 @@ class Flapping(OnPaths):
         world.at(world.now + round(lasts * MS), self._toggle, resolved, host)
 
 
-class Degraded(OnPaths):
+class DegradedLinks(LinkFault):
     """The links do to packets what `disturb` says."""
 
     @staticmethod
@@ -347,7 +347,7 @@ class Degraded(OnPaths):
             path.add_up()
 
 
-class Lossy(Degraded):
+class PacketLoss(DegradedLinks):
     """Packets are lost, or damaged: a packet with a wrong checksum is dropped."""
 
     @staticmethod
@@ -355,7 +355,7 @@ class Lossy(Degraded):
         path.passed *= 1 - params["percent"] / 100
 
 
-class Rated(Degraded):
+class RateLimit(DegradedLinks):
     """What is over a rate is dropped."""
 
     @staticmethod
@@ -363,7 +363,7 @@ class Rated(Degraded):
         path.rate = max(1, round(min(path.rate or 1e12, params["bytes_per_s"])))
 
 
-class Slowed(Degraded):
+class SlowLinks(DegradedLinks):
     """What is over a rate waits.  When the fault is over, its queue is dropped, and TCP sends that again."""
 
     def leave_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
@@ -377,7 +377,7 @@ class Slowed(Degraded):
         path.slow = max(1, round(min(path.slow or 1e12, params["bytes_per_s"])))
 
 
-class Delayed(Degraded):
+class PacketDelay(DegradedLinks):
     """Packets are late."""
 
     @staticmethod
@@ -386,7 +386,7 @@ class Delayed(Degraded):
         path.jitter += round(params.get("jitter_ms", 0) * MS)
 
 
-class Reordered(Degraded):
+class PacketReordering(DegradedLinks):
     """Packets overtake each other."""
 
     @staticmethod
@@ -394,7 +394,7 @@ class Reordered(Degraded):
         path.reorder = (params["percent"] / 100, round(params["delay_ms"] * MS))
 
 
-class Duplicated(Degraded):
+class PacketDuplication(DegradedLinks):
     """Packets come twice, which TCP hides."""
 
     @staticmethod
@@ -405,10 +405,10 @@ class Duplicated(Degraded):
 # ---- clocks --------------------------------------------------------------------------------------------------------
 
 
-class Bent(Carrier):
+class ClockFault(FaultModel):
     """The server's clock jumps, runs at another rate, strobes or freezes."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         world, clock, params = self.world, host.clock, resolved.fault.params
         host.bends[resolved.fault.id] = dict(params)
         change = params["change"]
@@ -422,7 +422,7 @@ class Bent(Carrier):
         world.clock_changed(host)
         done(self._shown(host))
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         del host.bends[resolved.fault.id]
         last = next(reversed(host.bends), None)
         if last is None or host.bends[last]["change"] == JUMP:
@@ -450,39 +450,39 @@ class Bent(Carrier):
         return {"rate": host.clock.rate / ORDINARY, "reads_ns": host.clock.read(self.world.now)}
 
 
-class HostsTimeWrong(Carrier):
+class HostClockFault(FaultModel):
     """The wall clock of the host, by which our server waits for nothing."""
 
-    def begin(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         done({"harmless": True})
 
-    def end(self, resolved: Resolved, host: SimulatedHost, done: Done) -> None:
+    def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         done({"harmless": True})
 
 
-CARRIERS: dict[str, type[Carrier]] = {
-    "partition": Cut,
-    "flap": Flapping,
-    "loss": Lossy,
-    "rate": Rated,
-    "slow": Slowed,
-    "delay": Delayed,
-    "reorder": Reordered,
-    "duplicate": Duplicated,
-    "corrupt": Lossy,
-    "kill": Killed,
-    "stop": StoppedGracefully,
-    "host-kill": HostKilled,
-    "pause": Paused,
-    "clock": Bent,
-    "cold-start": StartedCold,
-    "rolling-restart": StoppedGracefully,
-    "hold": Held,
+FAULT_MODELS: dict[str, type[FaultModel]] = {
+    "partition": Partition,
+    "flap": FlappingLinks,
+    "loss": PacketLoss,
+    "rate": RateLimit,
+    "slow": SlowLinks,
+    "delay": PacketDelay,
+    "reorder": PacketReordering,
+    "duplicate": PacketDuplication,
+    "corrupt": PacketLoss,
+    "kill": Kill,
+    "stop": GracefulStop,
+    "host-kill": HostKill,
+    "pause": Pause,
+    "clock": ClockFault,
+    "cold-start": ColdStart,
+    "rolling-restart": GracefulStop,
+    "hold": HeldLinks,
     "disk-full": FullDisk,
-    "step-down": SteppedDown,
-    "freeze": Paused,
-    "power-cut": HostKilled,
-    "host-clock": HostsTimeWrong,
+    "step-down": StepDownRequest,
+    "freeze": Pause,
+    "power-cut": HostKill,
+    "host-clock": HostClockFault,
     "disk-slow": SlowDisk,
     "disk-failing": FailingDisk,
     "disk-lying": LyingDisk,

@@ -1,7 +1,7 @@
 """Coverage marks: the rare branches that say so when they are taken, `self.reached("round-jump")`.
 
 The core's tell which parts of the protocol a campaign has seen, the world's which of its cruelties really happened.
-What no ensemble of ours can reach, however harsh its world, is listed in `BEYOND`, with who can.
+What no ensemble of ours can reach, however harsh its world, is listed in `UNREACHABLE`, with who can.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from onethrone import node
 
-BEYOND = {
+UNREACHABLE = {
     "leader-epoch-too-low": "a leader that does not step down for a member shut out, as ZooKeeper's",
     "leader-misbehaved": "a leader with a bug",
     "proposal-again": "a ZooKeeper leader, which may send a transaction in the synchronisation and once more after it",
@@ -25,12 +25,12 @@ BEYOND = {
 """Tests of the core and of ensembles with real ZooKeeper servers reach these."""
 
 
-def known() -> frozenset[str]:
+def all_points() -> frozenset[str]:
     """All marks of the core and of the world, as their source has them (the planted bugs' own do not count)."""
     return frozenset(_places())
 
 
-def beside(mark: str) -> list[str]:
+def neighbors(mark: str) -> list[str]:
     """The other marks of its file, the nearest first.  A run that passes one of them is likely to be close to it."""
     file, line = _places()[mark]
     distances = [(abs(at - line), other) for other, (its, at) in _places().items() if its == file and other != mark]
@@ -57,6 +57,6 @@ def _places() -> dict[str, tuple[Path, int]]:
     return found
 
 
-def never(reached: Iterable[str]) -> list[str]:
+def unreached(reached: Iterable[str]) -> list[str]:
     """The marks that could have been reached, and were not."""
-    return sorted(known().difference(reached, BEYOND))
+    return sorted(all_points().difference(reached, UNREACHABLE))

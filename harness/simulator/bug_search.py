@@ -47,12 +47,12 @@ class BugSearch(NamedTuple):
         return f"{seed} of {self.servers} servers, {plural(self.runs, 'run')}, {self.took_s:.2f} s"
 
 
-class Found(NamedTuple):
+class CatalogueResult(NamedTuple):
     searches: tuple[BugSearch, ...]
 
     @property
     def missed(self) -> list[BugSearch]:
-        return [search for search in self.searches if search.seed is None]
+        return [find_all_bugs for find_all_bugs in self.searches if find_all_bugs.seed is None]
 
     @property
     def valid(self) -> Valid:
@@ -61,7 +61,7 @@ class Found(NamedTuple):
 
     @property
     def summary(self) -> str:
-        width = max((len(search.bug) for search in self.searches), default=0)
+        width = max((len(find_all_bugs.bug) for find_all_bugs in self.searches), default=0)
         lines = [
             f"{s.bug:{width}}  {s.promise:14}  "
             + (s.in_words if s.seed is not None else f"NOT FOUND in {plural(s.runs, 'run')}")
@@ -78,14 +78,14 @@ class Found(NamedTuple):
         }
 
 
-def planted(spec: SweepSpec, bug: str, guided: bool | None = None) -> SweepSpec:
+def with_bug(spec: SweepSpec, bug: str, guided: bool | None = None) -> SweepSpec:
     """`spec` with this bug.  Unless `guided` says, a rare bug gets a guided search, which makes its own schedules."""
     if guided is None:
         guided = bugs.info(bug).rare and spec.schedule is None
     return spec._replace(bug=bug, guided=guided)
 
 
-def find(
+def find_bug(
     spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int] = SIZES, budget_s: float | None = None
 ) -> BugSearch:
     """The first run in which the bug of `spec` breaks the promise that it is known to break.
@@ -122,22 +122,24 @@ def _runs(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> Iterat
                     yield seed, *one
 
 
-def search(
+def find_all_bugs(
     spec: SweepSpec,
     seeds: Iterable[int],
     jobs: int,
     say: Callable[[str], None],
     sizes: Sequence[int] = SIZES,
     guided: bool | None = None,
-) -> Found:
+) -> CatalogueResult:
     """Look for every bug of the catalogue, each on a core of its own.  `guided` is as for `planted`."""
     pool = make_pool(jobs)
     try:
-        under_way = [pool.executor.submit(find, planted(spec, name, guided), seeds, sizes) for name in bugs.names()]
+        under_way = [
+            pool.executor.submit(find_bug, with_bug(spec, name, guided), seeds, sizes) for name in bugs.names()
+        ]
         for future in signals.completed(under_way):
             result = future.result()
             say(f"{result.bug}: " + (result.in_words if result.seed is not None else "not found"))
-        return Found(tuple(future.result() for future in under_way))
+        return CatalogueResult(tuple(future.result() for future in under_way))
     except KeyboardInterrupt:
         pool.abandon()  # a worker may be at its bug for a minute
         raise

@@ -16,7 +16,7 @@ from pathlib import Path
 from onethrone.harness import UsageError
 from onethrone.harness.common.durations import seconds
 from onethrone.harness.replay.run import replay_run
-from onethrone.harness.replay.server import JOURNAL, WRONG_TYPE, Moment, Times, input_in_words, moments
+from onethrone.harness.replay.server import JOURNAL, WRONG_TYPE, ClockMap, ReplayedStep, describe_input, replay_steps
 from onethrone.node.agent.journal import Entry, JournalError, Start, digest
 from onethrone.node.protocol import describe
 from onethrone.node.protocol.events import Report
@@ -24,7 +24,7 @@ from onethrone.node.protocol.events import Report
 Ask = Callable[[str], str]
 
 
-class Bound:
+class Position:
     """A place in a journal: a run time ("12.5", "12.5s" or "1m"), or a line ("line:812")."""
 
     def __init__(self, text: str, option: str) -> None:
@@ -51,19 +51,19 @@ class Bound:
             return self.line < line
         return time is not None and self.ns < time
 
-    def is_before_bound(self, other: Bound) -> bool:
+    def is_before_bound(self, other: Position) -> bool:
         """Whether this place lies before the other one; a line and a time cannot be compared without the journal."""
         if self.line is not None and other.line is not None:
             return self.line < other.line
         return self.line is None and other.line is None and self.ns < other.ns
 
 
-def walk(
+def step_through(
     run: Path,
     host: str,
     *,
-    since: Bound | None,
-    until: Bound | None,
+    since: Position | None,
+    until: Position | None,
     step: bool,
     whole: bool,
     bug: str | None,
@@ -93,10 +93,10 @@ def walk(
     person = _Person(ask, say) if ask is not None else None
     origin_ns = 0
     before: dict[str, str] = {}
-    last: Moment | None = None
+    last: ReplayedStep | None = None
     same = True
     try:
-        for seen in moments(run / host / JOURNAL, bug, until=past):
+        for seen in replay_steps(run / host / JOURNAL, bug, until=past):
             same = same and digest(seen.effects) == seen.entry.effects
             begins = isinstance(seen.entry, Start)
             if begins:
@@ -128,7 +128,7 @@ def walk(
     return same
 
 
-def _reached(since: Bound, seen: Moment, times: Times) -> bool:
+def _reached(since: Position, seen: ReplayedStep, times: ClockMap) -> bool:
     return not (since.line is not None and seen.line < since.line) and not (
         since.line is None and (times.at(seen.line, seen.entry.now) or 0) < since.ns
     )
@@ -138,9 +138,9 @@ def _clock(time: int | None) -> str:
     return "" if time is None else f", {time / 1e9:.3f} s"
 
 
-def _told(seen: Moment, times: Times, before: dict[str, str], state: dict[str, str], whole: bool) -> list[str]:
+def _told(seen: ReplayedStep, times: ClockMap, before: dict[str, str], state: dict[str, str], whole: bool) -> list[str]:
     """An input, what the core asked for, and its state or what changed in it."""
-    lines = ["", f"line {seen.line}{_clock(times.at(seen.line, seen.entry.now))}  {input_in_words(seen)}"]
+    lines = ["", f"line {seen.line}{_clock(times.at(seen.line, seen.entry.now))}  {describe_input(seen)}"]
     lines += [f"    => {describe.effect(effect, seen.names, seen.entry.now)}" for effect in seen.effects]
     if digest(seen.effects) != seen.entry.effects:
         lines.append("    !! these effects are not the recorded ones")
@@ -157,7 +157,7 @@ class _Person:
         self._say = say
         self._waits_for = "Enter"
 
-    def goes_on(self, seen: Moment, state: dict[str, str]) -> bool:
+    def goes_on(self, seen: ReplayedStep, state: dict[str, str]) -> bool:
         """Waits after the input, if it is one to wait at; False to leave."""
         transition = any(isinstance(effect, Report) for effect in seen.effects)
         if self._waits_for == "c" or (self._waits_for == "t" and not transition):

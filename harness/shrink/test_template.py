@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import textwrap
 
-from onethrone.harness.shrink.case_file import Kept
+from onethrone.harness.shrink.case_file import SavedCase
 
 VARIABLE = "ONETHRONE_BUG"
 """The environment variable that names what is planted: a bug's name, or `none`."""
@@ -36,9 +36,9 @@ def test_{name}_is_kept() -> None:
 '''
 
 
-def text(case: Kept, story: str) -> str:
+def render(case: SavedCase, story: str) -> str:
     """The file's text.  The case may come from anybody's run, so none of its text can become code."""
-    file = name(case)
+    file = file_name(case)
     bug, promise = _plain(case.bug), _plain(case.promise)
     if case.bug:
         how = (
@@ -64,13 +64,13 @@ def text(case: Kept, story: str) -> str:
     )
 
 
-def name(case: Kept) -> str:
+def file_name(case: SavedCase) -> str:
     return f"test_{_word(case.bug or case.promise)}.py"
 
 
 def _plain(text: str) -> str:
-    return re.sub(r"[^\w-]", "_", text)
+    return re.sub(r"[^\w-]", "_", render)
 
 
 def _word(text: str) -> str:
-    return re.sub(r"\W", "_", text)
+    return re.sub(r"\W", "_", render)
