@@ -1,140 +1,197 @@
-# Needs make, git and python3 with venv; everything else is installed here, at first use.
-#   make run     a minute of chaos on five real hosts
-#   make test    everything that CI checks
-#   make loaded  the tests beside four busy loops a core: 50 minutes with TESTERS=6
-#   make compiled   the inner loop of simulations, in C: twice as many seeds a second
-#   make referee  the checkers against the referee on a million random histories, two hours of two cores
-#   make seeds   FAILING seeds (20) of ten planted bugs through the commands, and GUIDED runs (20,000) of the correct server
-#   make fuzz    CASES mutated inputs (400,000) over all commands, without a network: about an hour
-#   make night   campaigns with places that fail in every way, RUNS runs: two hours
-#   make stalls  planted bugs and correct systems on hosts that stall, RUNS runs (3) of each: 8 minutes
-#   make findings  the schedules of docs/findings.md, three times each: about 30 minutes
-#   make failover  measure the table of docs/failover.md, on a quiet machine: 80 minutes; goes on where it was
-#   make vms     virtual machines as hosts, with every kind of fault: 40 minutes without KVM
-#   make attach  faults on ZooKeeper ensembles that systemd and podman run, and everything as it was after them: 12 minutes
-#   make search  guided search against random seeds, for docs/search-trials.md: four hours of a core; goes on where it was
-#   make journeys  every journey, with those that need hosts for minutes: about an hour
-#   make recordings  record again the runs that journeys start from: 10 minutes
-#   make bench   what is judged by time, as ratios
-#   make audit   known vulnerabilities of what requirements.lock installs; needs the internet
+# Needs make, git and python3 with venv.  Everything else is installed at first use.  `make help` lists the targets.
 
 SHELL := /bin/bash
-# The distribution's Python, if it is new enough.  It is an optimised build; one that pyenv made took about 8 % longer.
+# The distribution's Python, if it is new enough.  It is an optimized build; one that pyenv built was about 8% slower.
 PYTHON ?= $(shell /usr/bin/python3 -c 'import sys; print(sys.executable if sys.version_info >= (3, 11) else "python3")' 2>/dev/null || echo python3)
-SEED ?= 7
-# Processes in each of the two halves of `make test`.  With four runs on hosts at once on two cores, some servers miss
-# their deadlines.
-TESTERS ?= 2
 VENV := .venv
-STAMP := $(VENV)/.installed
+BIN := $(VENV)/bin
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+PYTEST = $(BIN)/python -m pytest $(PYTEST_ARGS)
+MAKEFLAGS += --no-print-directory
 
-.PHONY: run test test-lab test-rest journeys recordings loaded check vms attach bench audit referee seeds search fuzz night stalls findings failover compiled host-packages test-packages clean
+# Stamps of two installations: what Onethrone needs to run, and that with the tools for tests and docs.
+RUNTIME := $(VENV)/.runtime
+TOOLS := $(VENV)/.tools
 
-run: $(STAMP) host-packages
-	$(VENV)/bin/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
+SEED ?= 7
 
-test: $(STAMP) host-packages test-packages
-	@$(MAKE) --no-print-directory --jobs=2 --output-sync check compiled
-	@# Where no image can be made, the tests of containers are skipped, and say why.
-	-$(VENV)/bin/onethrone images build
-	@$(MAKE) --no-print-directory --jobs=2 --keep-going test-lab test-rest
+.PHONY: $(shell sed -n 's/^\([a-z][a-z-]*\):.*/\1/p' Makefile)
 
-# The tests marked `lab` mostly wait for hosts, and the others mostly compute.  So the two halves run side by side, and
-# the second yields the processor to the first, which holds servers to a time.
-IN_CI = not attach and not benchmark and not long_journey and not vms
-PYTEST = $(VENV)/bin/python -m pytest -n $(TESTERS) --dist loadfile --durations=20
+##@ Every day
 
-test-lab:
-	$(PYTEST) -m "lab and $(IN_CI)" $(PYTEST_ARGS)
+run: $(RUNTIME) host-packages ## A minute of chaos on five real hosts
+	$(BIN)/onethrone run --hosts lab:5 --time-limit 60 --seed $(SEED)
 
-test-rest:
-	nice -n 5 $(PYTEST) -m "not lab and $(IN_CI)" $(PYTEST_ARGS)
+# A test is in the first tier unless it has one of these markers; pyproject.toml says what each one means.
+EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
+ON_REQUEST := attach or benchmark or long_journey or vms
 
-# Each loop ends with the shell that started it, however that ends.
-loaded: $(STAMP) host-packages test-packages compiled
-	@for _ in $$(seq $$((4 * $$(nproc)))); do while kill -0 $$$$ 2>/dev/null; do :; done & done; $(MAKE) --no-print-directory test
+test: check host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
+	@$(MAKE) pytest MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
-check: $(STAMP)
-	$(VENV)/bin/ruff check .
-	$(VENV)/bin/ruff format --check .
-	$(VENV)/bin/mypy
+test-all: test ## That, and the slow tests, real systems, the browser, containers and the compiled build
+	@$(MAKE) test-packages
+	@$(MAKE) --jobs=2 --output-sync compiled image
+	@$(MAKE) pytest MARKERS='($(EXTRA)) and not ($(ON_REQUEST))'
 
-vms: $(STAMP) host-packages test-packages
-	@tools/require qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils
-	$(VENV)/bin/python -m pytest -m vms tests/harness/hosts/provision/test_vms*.py tests/harness/hosts/provision/test_every_kind.py $(PYTEST_ARGS)
+check: $(TOOLS) ## Style, types and the rules for imports
+	$(BIN)/ruff check .
+	$(BIN)/ruff format --check .
+	$(BIN)/lint-imports --no-logo
+	$(BIN)/mypy
 
-attach: $(STAMP) host-packages test-packages
-	$(VENV)/bin/python -m pytest -m attach tests/harness/runs/test_attach.py tests/harness/runs/test_attach_containers.py $(PYTEST_ARGS)
-
-journeys: $(STAMP) host-packages test-packages
-	$(VENV)/bin/python -m pytest tests/journeys $(PYTEST_ARGS)
-
-recordings: $(STAMP) host-packages test-packages
-	$(VENV)/bin/python -m tests.journeys.record
-
-bench: $(STAMP) host-packages test-packages compiled
-	$(VENV)/bin/python -m pytest -m benchmark -s tests/benchmarks $(PYTEST_ARGS)
-
-audit:
-	$(PYTHON) -m venv build/audit
-	build/audit/bin/python -m pip install --quiet --disable-pip-version-check pip-audit
-	build/audit/bin/pip-audit --strict --require-hashes --disable-pip --requirement requirements.lock
-
-SEEDS ?= 1000000
-
-referee: $(STAMP) compiled
-	$(VENV)/bin/python -m tests.checker --seeds $(SEEDS) --processes $$(nproc) --keep build/referee
-
-FAILING ?= 20
-GUIDED ?= 20000
-
-seeds: $(STAMP) compiled
-	$(VENV)/bin/python -m tests.seeds --failing $(FAILING) --guided $(GUIDED) --processes $$(nproc) --keep build/seeds
-
-search: $(STAMP) compiled
-	$(VENV)/bin/python -m tests.benchmarks.search_trials
-	$(VENV)/bin/python -m tests.benchmarks.search_results
-	$(VENV)/bin/python -m onethrone.harness.shrink.catalogue > docs/bugs.md
-
-CASES ?= 400000
-
-fuzz: $(STAMP) host-packages
-	unshare --map-root-user --net sh -c 'ip link set lo up && exec $(VENV)/bin/python -m tests.fuzz.commands --seed $(SEED) --count $(CASES) --keep build/fuzz'
-
-RUNS ?= 200
-
-night: $(STAMP) host-packages
-	$(VENV)/bin/python -m tests.night --runs $(RUNS) --results build/night
-
-stalls: RUNS = 3
-stalls: $(STAMP) host-packages test-packages
-	$(VENV)/bin/python -m tests.stalls --runs $(RUNS)
-
-findings: $(STAMP) host-packages test-packages
-	$(VENV)/bin/python -m tests.findings
-
-failover: $(STAMP) host-packages test-packages
-	$(VENV)/bin/python -m tests.findings.failover
-
-compiled: $(STAMP)
+compiled: $(TOOLS) ## Compile the simulator's inner loop to C
 	@tools/require cc:gcc /usr/include/stdio.h:libc6-dev
 	@$(VENV)/bin/python -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")' 2>/dev/null || tools/require -f python3-dev
 	@$(VENV)/bin/python -m onethrone.harness.simulator.compiled
 
-$(STAMP): requirements.lock pyproject.toml tools/require
+help: ## List these targets
+	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' Makefile
+
+clean: ## Remove the virtual environment, builds and caches
+	rm -rf $(VENV) build .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
+
+##@ Test the tests
+
+COVERAGE_FLOOR := 90
+PACKAGES = checker nemesis node $(patsubst %/__init__.py,%,$(wildcard harness/*/__init__.py)) onethrone
+
+# Compiled modules cannot be measured, so everything runs from the sources.
+coverage: $(TOOLS) host-packages test-packages image ## Line coverage of both tiers by package; fastest on Python 3.14
+	rm -rf build/coverage
+	@status=0; ONETHRONE_COMPILED=no $(MAKE) pytest MARKERS='not (compiler or $(ON_REQUEST))' \
+		PYTEST='$(BIN)/coverage run -m pytest $(PYTEST_ARGS)' || status=$$?; \
+	$(BIN)/coverage combine --quiet && $(MAKE) coverage-report && exit $$status
+
+coverage-report:
+	@$(BIN)/coverage html --quiet --directory build/coverage/html
+	@for package in $(PACKAGES); do \
+		printf '%-20s %5s%%\n' $$package $$($(BIN)/coverage report --format=total --include "$$PWD/$$package/*"); \
+	done
+	@printf '%-21s ' total; $(BIN)/coverage report --format=total --fail-under $(COVERAGE_FLOOR)
+
+MODULE ?= checker/quorums.py
+TESTS ?= tests/checker/test_quorums.py
+
+# mutmut derives module names from paths, so it gets a copy in which the links of onethrone/ are real folders.
+mutants: $(TOOLS) ## Mutation testing: the changes to MODULE that TESTS miss
+	$(PIP) -e '.[mutants]'
+	rm -rf build/mutants && mkdir -p build/mutants && cp -rL onethrone tests docs examples pyproject.toml build/mutants
+	printf '%s\n' '[mutmut]' 'source_paths = onethrone' 'only_mutate = onethrone/$(MODULE)' 'also_copy =' ' docs' ' examples' \
+		'pytest_add_cli_args_test_selection =' $(TESTS:%=' %') > build/mutants/setup.cfg
+	cd build/mutants && export ONETHRONE_COMPILED=no && ../../$(BIN)/mutmut run && ../../$(BIN)/mutmut results
+
+# Each loop ends with the shell that started it, however that ends.
+loaded: $(TOOLS) ## `make test-all` beside four busy loops per core (about an hour with TESTERS=6)
+	@for _ in $$(seq $$((4 * $$(nproc)))); do while kill -0 $$$$ 2>/dev/null; do :; done & done; $(MAKE) test-all
+
+##@ Long checks, not in CI
+
+journeys: $(TOOLS) host-packages test-packages ## Every journey, with those that need hosts for minutes (1 hour)
+	$(PYTEST) tests/journeys
+
+attach: $(TOOLS) host-packages test-packages ## Faults on ZooKeeper ensembles that systemd and podman run (12 minutes)
+	$(PYTEST) -m attach
+
+vms: $(TOOLS) host-packages test-packages ## Every kind of fault on virtual machines (40 minutes without KVM)
+	@tools/require qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils
+	$(PYTEST) -m vms
+
+bench: host-packages test-packages compiled ## The benchmarks; needs a quiet machine
+	$(PYTEST) -m benchmark -s tests/benchmarks
+
+SEEDS ?= 1000000
+
+referee: compiled ## Compare the checkers with the referee on SEEDS random histories (2 hours)
+	$(BIN)/python -m tests.checker --seeds $(SEEDS) --processes $$(nproc) --keep build/referee
+
+FAILING ?= 20
+GUIDED ?= 20000
+
+seeds: compiled ## FAILING seeds of ten planted bugs through the commands, and GUIDED runs of the correct server
+	$(BIN)/python -m tests.seeds --failing $(FAILING) --guided $(GUIDED) --processes $$(nproc) --keep build/seeds
+
+CASES ?= 400000
+
+fuzz: $(TOOLS) host-packages ## Feed CASES mutated inputs to all commands, without a network (1 hour)
+	unshare --map-root-user --net sh -c 'ip link set lo up && exec $(BIN)/python -m tests.fuzz.commands --seed $(SEED) --count $(CASES) --keep build/fuzz'
+
+night: RUNS ?= 200
+night: $(TOOLS) host-packages ## Campaigns of RUNS runs whose workers fail in every way (2 hours)
+	$(BIN)/python -m tests.night --runs $(RUNS) --results build/night
+
+stalls: RUNS ?= 3
+stalls: $(TOOLS) host-packages test-packages ## Planted bugs and correct systems on stalling hosts, RUNS times (8 minutes)
+	$(BIN)/python -m tests.stalls --runs $(RUNS)
+
+findings: $(TOOLS) host-packages test-packages ## Reproduce each bug of docs/findings.md three times (30 minutes)
+	$(BIN)/python -m tests.findings
+
+audit: ## Look up known vulnerabilities of the locked packages; needs the internet
+	$(PYTHON) -m venv build/audit
+	build/audit/bin/python -m pip install --quiet --disable-pip-version-check pip-audit
+	build/audit/bin/pip-audit --strict --require-hashes --disable-pip --requirement requirements.lock
+
+##@ Regenerate files
+
+UV ?= uv
+LOCK = $(UV) pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header pyproject.toml
+
+lock: ## The two lock files, from pyproject.toml; needs uv
+	$(LOCK) --extra compile --extra dask --extra dev --extra docs -o requirements.lock
+	$(LOCK) --no-annotate --constraint requirements.lock -o requirements-runtime.lock
+
+recordings: $(TOOLS) host-packages test-packages ## The recorded runs that journeys start from (10 minutes)
+	$(BIN)/python -m tests.journeys.record
+
+failover: $(TOOLS) host-packages test-packages ## The table of docs/failover.md; needs a quiet machine (80 minutes, resumable)
+	$(BIN)/python -m tests.findings.failover
+
+search: compiled ## docs/search-trials.md and docs/bugs.md (4 hours, resumable)
+	$(BIN)/python -m tests.benchmarks.search_trials
+	$(BIN)/python -m tests.benchmarks.search_results
+	$(BIN)/python -m onethrone.harness.shrink.catalogue > docs/bugs.md
+
+# ---- Steps of the targets above
+
+# Tests on a lab mostly wait for hosts, and the others mostly compute.  So the two halves run side by side, and the
+# second yields the processor to the first, whose servers have deadlines.  TESTERS is the number of processes in each
+# half: with four runs on hosts at once on two cores, some servers miss their deadlines.
+TESTERS ?= 2
+PARALLEL = -n $(TESTERS) --dist loadfile --durations=10
+
+pytest:
+	@$(MAKE) --jobs=2 --keep-going pytest-lab pytest-rest
+
+pytest-lab:
+	$(PYTEST) $(PARALLEL) -m 'lab and ($(MARKERS))'
+
+pytest-rest:
+	nice -n 5 $(PYTEST) $(PARALLEL) -m 'not lab and ($(MARKERS))'
+
+# Where no image can be built, the tests of containers are skipped, and pytest lists them with the reason.
+image: $(RUNTIME)
+	-$(BIN)/onethrone images build
+
+$(RUNTIME): requirements-runtime.lock pyproject.toml
 	@tools/require $(PYTHON):python3
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || tools/require -f python3-venv
 	$(PYTHON) -m venv $(VENV)
-	$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements.lock
-	$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-deps -e .
+	$(PIP) --require-hashes -r requirements-runtime.lock
+	$(PIP) --no-deps -e .
+	@touch $@
+
+$(TOOLS): $(RUNTIME) requirements.lock
+	$(PIP) --require-hashes -r requirements.lock
 	@touch $@
 
 host-packages:
 	@tools/require sshd:openssh-server ssh:openssh-client nft:nftables ip:iproute2 faketime:faketime unshare:util-linux newuidmap:uidmap
 
-# A browser for the tests of pages, shells for those of completion, real ZooKeeper, etcd, NATS, Redis and RabbitMQ beside our server, a Python 3.9 as hosts may have, sudo for users without root, and what makes containers.
+# What the markers browser, system, pypy, sudo, shells and containers need, in that order.
 test-packages:
-	@tools/require chromium:chromium javac:default-jdk-headless /usr/share/java/zookeeper.jar:zookeeper etcd:etcd-server nats-server:nats-server redis-server:redis-server redis-sentinel:redis-sentinel /usr/lib/rabbitmq:rabbitmq-server pypy3:pypy3 sudo:sudo ps:procps zsh:zsh fish:fish podman:podman crun:crun runc:runc mmdebstrap:mmdebstrap nc:netcat-openbsd
-
-clean:
-	rm -rf $(VENV) build .pytest_cache .mypy_cache .ruff_cache .hypothesis
+	@tools/require chromium:chromium \
+		javac:default-jdk-headless /usr/share/java/zookeeper.jar:zookeeper etcd:etcd-server nats-server:nats-server \
+		redis-server:redis-server redis-sentinel:redis-sentinel /usr/lib/rabbitmq:rabbitmq-server \
+		pypy3:pypy3 sudo:sudo zsh:zsh fish:fish \
+		podman:podman crun:crun runc:runc mmdebstrap:mmdebstrap nc:netcat-openbsd

@@ -22,6 +22,8 @@ from onethrone.harness.report.page import render
 from tests.support.browser import ARGS
 from tests.support.stories import S, an_hour
 
+pytestmark = pytest.mark.browser
+
 TRANSITIONS = 100_000
 HOSTS = ["n1", "n2", "n3", "n4", "n5"]
 

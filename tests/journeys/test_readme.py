@@ -47,8 +47,13 @@ SHORTER_NIGHT = {
 }
 """Changes to the plan that `campaign --init` writes: a campaign finishes the runs that it has begun."""
 
-LONG = re.compile(r"containers:|bisect|failover|preflight")
-"""Recipes that take minutes however short they are made."""
+MARKERS = {
+    r"lab:|onethrone campaign": pytest.mark.lab,
+    r"zookeeper|etcd|nats|redis": pytest.mark.system,
+    r"pysyncobj": pytest.mark.pypi,
+    r"containers:|bisect|failover|preflight": pytest.mark.long_journey,  # minutes, however short they are made
+}
+"""What a recipe needs, by a pattern in its lines."""
 
 FAILING = re.compile(r"--bug|pysyncobj@0.3.14|--schedule results/bug")
 """Lines that have to find a broken promise."""
@@ -96,10 +101,12 @@ def browse(server: subprocess.Popen[str], runs: set[Path]) -> None:
 
 
 def case(recipe: list[str]) -> object:
-    marks = [pytest.mark.long_journey] if LONG.search(" ".join(recipe)) else []
+    text = " ".join(recipe)
+    marks = [marker for pattern, marker in MARKERS.items() if re.search(pattern, text)]
     return pytest.param(recipe, id="-".join(line.split()[1] for line in recipe), marks=marks)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("recipe", [case(recipe) for recipe in RECIPES])
 def test_a_recipe_works_line_after_line(recipe: list[str], tmp_path: Path) -> None:

@@ -184,7 +184,7 @@ TAKE_NO_RUN = {"explore", "campaign", "failover", "preflight", "lab", "hosts", "
 # ---- the cells -------------------------------------------------------------------------------------------------------
 
 IN_CI = [("attached", "dry-run"), ("attached", "run")]
-"""Cells on hosts that `make test` follows to the end.  It does so for our own server in `test_readme.py`."""
+"""Cells on hosts that `make test-all` follows to the end.  It does so for our own server in `test_readme.py`."""
 
 ASKED_FOR_HOSTS = 97
 
@@ -255,6 +255,8 @@ def test_it_asks_for_hosts(kind: str, column: str, make: Callable[[str], Run], m
     command(column, make(kind)).expect(ASKED_FOR_HOSTS)
 
 
+@pytest.mark.lab
+@pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("kind", "column"),

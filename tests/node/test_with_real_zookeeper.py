@@ -19,6 +19,8 @@ from onethrone.harness.workloads.base import OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import ZooKeeperClient
 from tests.support.ensembles import SETTINGS, Servers
 
+pytestmark = pytest.mark.system
+
 OURS, ZOOKEEPER = "onethrone", "zookeeper"
 
 

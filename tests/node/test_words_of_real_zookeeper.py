@@ -9,6 +9,8 @@ import pytest
 
 from tests.support.ensembles import Servers
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(scope="module")
 def ours(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:

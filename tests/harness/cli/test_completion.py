@@ -106,6 +106,7 @@ def test_bash_completes_commands_options_bugs_kinds_systems_and_runs(bash: Shell
     bash.offers("onethrone replay ", "results/latest", "results/simulated/20261127T200000Z")
 
 
+@pytest.mark.shells
 def test_zsh_completes_commands_options_bugs_kinds_systems_and_runs(zsh: Shell) -> None:
     zsh.completes("onethrone simu", "onethrone simulate")
     zsh.completes("onethrone run --sched", "onethrone run --schedule")
@@ -116,6 +117,7 @@ def test_zsh_completes_commands_options_bugs_kinds_systems_and_runs(zsh: Shell) 
     zsh.completes("onethrone check results/s", "onethrone check results/simulated/20261127T200000Z")
 
 
+@pytest.mark.shells
 def test_fish_completes_commands_options_bugs_kinds_systems_and_runs(here: Path) -> None:
     fish = shutil.which("fish")
     assert fish, "these tests need fish; `make test-packages` installs it"

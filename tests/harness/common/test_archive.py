@@ -16,9 +16,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.common.archive import build, sha256
 from onethrone.node.agent.agent import code_version
 from tests.support.paths import ROOT
-
-# Hosts have Python 3.9; pypy3 is the one that Debian packages everywhere.
-OLD_PYTHONS = [path for path in map(shutil.which, ("pypy3",)) if path]
+from tests.support.pythons import PYTHONS
 
 
 def test_two_builds_are_identical_whatever_the_files_dates_and_order(tmp_path: Path) -> None:
@@ -57,7 +55,7 @@ def test_a_package_that_is_not_there_is_named() -> None:
         build("no_such_package")
 
 
-@pytest.mark.parametrize("python", [sys.executable, *OLD_PYTHONS])
+@pytest.mark.parametrize("python", PYTHONS)
 def test_the_server_runs_from_its_archive_on_every_python(tmp_path: Path, python: str) -> None:
     archive = tmp_path / "onethrone-node.pyz"
     archive.write_bytes(build("onethrone.node", compiled=True))
@@ -68,7 +66,3 @@ def test_the_server_runs_from_its_archive_on_every_python(tmp_path: Path, python
         done.stderr
         == f"onethrone-node: {tmp_path}/absent.cfg: No such file or directory; name a zoo.cfg that can be read\n"
     )
-
-
-def test_there_is_an_old_python_to_try() -> None:
-    assert OLD_PYTHONS, "install pypy3: hosts have Python 3.9"

@@ -15,7 +15,7 @@ from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.nemesis.faults import KINDS
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.sudo]
 
 FINE, NO_TOOLS, NO_PYTHON, STUNTED, NO_SUDO, SUDO, GONE = "n1", "n2", "n3", "n4", "n5", "n6", "n7"
 

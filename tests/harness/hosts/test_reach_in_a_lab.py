@@ -180,7 +180,7 @@ def test_a_host_that_cannot_say_its_addresses_is_one_line(lab: Lab) -> None:
     ]
 
 
-@pytest.mark.parametrize("user", ["root", sudoers.USER])
+@pytest.mark.parametrize("user", ["root", pytest.param(sudoers.USER, marks=pytest.mark.sudo)])
 def test_a_port_that_only_root_may_use_is_tried_as_the_server_will_use_it(lab: Lab, user: str) -> None:
     if user != "root":
         for name in NAMES:

@@ -5,10 +5,8 @@ from __future__ import annotations
 import contextlib
 import errno
 import json
-import shutil
 import socket
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,8 +15,8 @@ import pytest
 
 from onethrone.harness.hosts import reachability_on_host
 from tests.support.addresses import network
+from tests.support.pythons import PYTHONS
 
-PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]
 DEADLINE_S = 60
 
 
@@ -55,7 +53,6 @@ def program(python: str, life_s: int = DEADLINE_S, try_s: float = reachability_o
 
 @pytest.fixture(params=PYTHONS)
 def python(request: pytest.FixtureRequest) -> str:
-    assert len(PYTHONS) == 2, "install pypy3: hosts have Python 3.9"
     python: str = request.param
     return python
 

@@ -17,7 +17,7 @@ from tests.support import sudoers
 from tests.support.lab_runs import onethrone
 from tests.support.sudoers import NOISY, RULE, USER, give_user
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.sudo]
 
 HOSTS = ("n1", "n2", "n3")
 

@@ -21,7 +21,7 @@ from tests.support.injectors import wait_for
 LEASE_S = 20
 """Of the run whose controller is killed: so long its hosts wait for it."""
 
-pytestmark = [pytest.mark.lab, pytest.mark.attach, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.lab, pytest.mark.attach, pytest.mark.system, pytest.mark.timeout(1500)]
 
 THEIRS = """
 nft add table inet theirs

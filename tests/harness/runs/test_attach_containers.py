@@ -17,7 +17,13 @@ from tests.harness.runs.attached_zookeeper import HOSTS, changes, plan, run, ser
 from tests.support.existing_hosts import PODMAN, existing_hosts
 from tests.support.injectors import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.attach, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.attach,
+    pytest.mark.system,
+    pytest.mark.containers,
+    pytest.mark.timeout(1500),
+]
 
 THEIRS = """
 nft add table inet theirs

@@ -21,6 +21,8 @@ from onethrone.harness.simulator.worker import make_processes
 from onethrone.node import bugs, protocol
 from tests.support.paths import HISTORIES
 
+pytestmark = pytest.mark.compiler
+
 DEADLINE_S = 300
 SEEDS = range(6)
 

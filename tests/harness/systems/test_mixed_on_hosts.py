@@ -16,7 +16,7 @@ from tests.support.paths import SCHEDULES
 
 SCHEDULE = SCHEDULES / "kill-all.json"
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(300)]
 
 
 def test_a_bug_of_one_system_is_found_and_named_in_a_mixed_ensemble(tmp_path: Path) -> None:

@@ -16,6 +16,8 @@ from onethrone.harness.workloads.base import OutcomeUnknown
 from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
 from tests.support.ensembles import Servers
 
+pytestmark = pytest.mark.system
+
 SETTINGS = EtcdSettings(peer_port=22380, client_port=22379)
 DEADLINE_S = 60.0
 

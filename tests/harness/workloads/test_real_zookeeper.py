@@ -10,6 +10,8 @@ from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
 from onethrone.harness.workloads.zookeeper import NO_NODE, NODE_EXISTS
 from tests.support.ensembles import Servers
 
+pytestmark = pytest.mark.system
+
 
 def test_what_is_created_through_one_server_is_read_through_another(zookeeper: Servers) -> None:
     with zookeeper.client("n1") as one, zookeeper.client("n2") as two:

@@ -15,6 +15,8 @@ from onethrone.harness.workloads.registers import Workload, ranges
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
 from tests.support.ensembles import SETTINGS, Servers
 
+pytestmark = pytest.mark.system
+
 
 def started(servers: Servers, history: Writer, deadline_s: float) -> Workload:
     began = time.monotonic_ns()

@@ -11,7 +11,7 @@ from onethrone.harness.hosts.provision.images import Recipe
 
 
 def image_of(recipe: Recipe) -> Path:
-    """`make test` has built the default one, if this machine reaches a mirror of Debian."""
+    """`make test-all` has built the default one, if this machine reaches a mirror of Debian."""
     try:
         return recipe.folder()
     except UsageError as error:

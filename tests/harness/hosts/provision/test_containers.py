@@ -24,7 +24,7 @@ from tests.support.lab_runs import onethrone, until
 from tests.support.labs import as_a_user, ssh
 from tests.support.sandbox import NEEDS_ROOT, Sandbox, sandbox
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.containers]
 
 
 @pytest.fixture(scope="module")
@@ -82,7 +82,7 @@ def broken(box: Sandbox, *programs: str) -> None:
 
 
 @NEEDS_ROOT
-@pytest.mark.skipif(not shutil.which("runc", path=PATH), reason="there is no runc; `make test` installs it")
+@pytest.mark.skipif(not shutil.which("runc", path=PATH), reason="there is no runc; `make test-all` installs it")
 def test_another_runtime_is_found_by_trial_and_its_cgroups_go_when_the_warden_is_killed(image: Path) -> None:
     with sandbox() as box:
         broken(box, "crun")

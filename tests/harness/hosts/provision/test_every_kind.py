@@ -51,17 +51,17 @@ class HostKind:
         return 5 * self.pace
 
 
-SLOW = [pytest.mark.vms, pytest.mark.timeout(1800)]
+ON_REQUEST = [pytest.mark.vms, pytest.mark.timeout(1800)]
 MADE = [
     pytest.param(HostKind("lab:3"), id="lab"),
     pytest.param(HostKind("lab:3", ordinary=True), id="lab-without-root"),
-    pytest.param(HostKind("containers:3", Recipe()), id="containers"),
+    pytest.param(HostKind("containers:3", Recipe()), id="containers", marks=pytest.mark.containers),
     pytest.param(
-        HostKind("containers:3@trixie", Recipe("trixie"), ordinary=True), id="trixie-without-root", marks=SLOW
+        HostKind("containers:3@trixie", Recipe("trixie"), ordinary=True), id="trixie-without-root", marks=ON_REQUEST
     ),
-    pytest.param(HostKind("vms:3", Recipe(boots=True), pace=8), id="machines", marks=SLOW),
+    pytest.param(HostKind("vms:3", Recipe(boots=True), pace=8), id="machines", marks=ON_REQUEST),
 ]
-GIVEN = pytest.param(HostKind("containers:3", Recipe(), sudo=True), id="sudo")
+GIVEN = pytest.param(HostKind("containers:3", Recipe(), sudo=True), id="sudo", marks=pytest.mark.containers)
 
 LOGINS = {
     "n1": ("", ""),

@@ -24,8 +24,8 @@ from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.commands_on_host import PREFIX
 from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown
 from tests.support.addresses import network
+from tests.support.pythons import PYTHONS
 
-PYTHONS = [sys.executable, *filter(None, map(shutil.which, ("pypy3",)))]
 USER = "nobody"
 DAEMON = "(setsid timeout 120 sh -c 'while test -e ../commands.json; do sleep 1; done' &)"
 """Keeps its output open for as long as the test lasts."""
@@ -33,7 +33,6 @@ DAEMON = "(setsid timeout 120 sh -c 'while test -e ../commands.json; do sleep 1;
 
 @pytest.fixture(params=PYTHONS)
 def python(request: pytest.FixtureRequest) -> str:
-    assert len(PYTHONS) == 2, "install pypy3: hosts have Python 3.9"
     python: str = request.param
     return python
 

@@ -21,7 +21,7 @@ from onethrone.harness.systems import registry
 from onethrone.harness.systems.base import Ensemble, Node, StateReport
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.system]
 
 PAGE = (ROOT / "docs/writing-a-system.md").read_text()
 EXAMPLE = "examples/redis-sentinel.toml"

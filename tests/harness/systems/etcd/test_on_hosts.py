@@ -20,7 +20,7 @@ system.etcd = { heartbeat_ms = 50, election_ms = 500 }
 time.limit_s = 40
 """
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
+pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(500)]
 
 
 @pytest.fixture(scope="module")

@@ -243,6 +243,7 @@ def test_more_replicas_than_hosts_are_refused() -> None:
         registry.create("nats", NatsSettings(replicas=5), Ensemble(places))
 
 
+@pytest.mark.pypy
 def test_what_hosts_run_is_fit_for_an_old_python_and_says_what_failed(tmp_path: Path) -> None:
     """Hosts have Python 3.9; pypy3 is the one that Debian packages everywhere."""
     old = shutil.which("pypy3")

@@ -14,7 +14,7 @@ from tests.support.lab_runs import onethrone
 
 STREAMS = 8
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.pypi, pytest.mark.timeout(400)]
 
 
 def judged(version: str, results: Path) -> dict[str, Any]:

@@ -21,7 +21,7 @@ system.pysyncobj = { version = "0.3.17", raft_max_timeout_s = 0.9, connection_re
 time.limit_s = 30
 """
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
+pytestmark = [pytest.mark.lab, pytest.mark.pypi, pytest.mark.timeout(500)]
 
 
 @pytest.fixture(scope="module")

@@ -100,17 +100,20 @@ def test_what_a_host_left_on_its_disk_is_never_unpickled() -> None:
         list(journal_meta.read({journal_meta.PATH: b"\xff\xff"}))
 
 
+@pytest.mark.pypi
 def test_hosts_get_the_library_of_the_release_and_our_server_in_one_archive() -> None:
     with zipfile.ZipFile(BytesIO(release.server("0.3.14"))) as archive:
         assert archive.read("pysyncobj/version.py") == b"VERSION = '0.3.14'\n"
         assert archive.read("__main__.py") == release.SERVER.read_bytes()
 
 
+@pytest.mark.pypi
 def test_an_archive_with_another_hash_than_the_pinned_one_is_refused() -> None:
     with pytest.raises(UsageError, match=r"not the pysyncobj 0\.3\.14 that we know"):
         pypi.fetch(release.PROJECT, "0.3.14", {"0.3.14": "0" * 64})
 
 
+@pytest.mark.pypi
 def test_releases_are_listed_from_the_oldest() -> None:
     known = pypi.releases(release.PROJECT)
     assert [version for version in known if version in release.PINNED] == list(release.PINNED)
@@ -142,7 +145,10 @@ def client_port() -> Iterator[int]:
         yield held.getsockname()[1]
 
 
-@pytest.mark.parametrize(("python", "version"), [(sys.executable, "0.3.11"), ("pypy3", "0.3.17")])  # Python 3.9
+@pytest.mark.pypi
+@pytest.mark.parametrize(
+    ("python", "version"), [(sys.executable, "0.3.11"), pytest.param("pypy3", "0.3.17", marks=pytest.mark.pypy)]
+)
 def test_a_server_alone_keeps_what_it_acknowledged_when_it_is_killed(
     tmp_path: Path, client_port: int, python: str, version: str
 ) -> None:

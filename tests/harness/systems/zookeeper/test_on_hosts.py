@@ -37,7 +37,7 @@ COMMAND = [
 """It is Debian's ZooKeeper, given as the jars of a release."""
 PROCESSOR = "the processor"
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(700)]  # at a load of 36 the minute took five
+pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(700)]  # at a load of 36 the minute took five
 
 
 def stall(lab: Lab, host: str) -> None:

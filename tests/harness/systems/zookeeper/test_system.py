@@ -7,6 +7,8 @@ import time
 from contextlib import closing
 from typing import Any
 
+import pytest
+
 from onethrone.harness.systems.base import Ensemble, Node, StateReport, status_of
 from onethrone.harness.systems.zookeeper.log import ZooKeeperLog
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
@@ -16,6 +18,7 @@ from tests.support.ensembles import Servers
 PLACES = {f"n{sid}": Node(f"n{sid}", sid, f"10.0.0.{sid}", "/run") for sid in range(1, 6)}
 
 
+@pytest.mark.system
 def test_a_lost_quorum_and_the_next_epoch_are_in_the_log_with_their_evidence(zookeeper: Servers) -> None:
     first = zookeeper.wait_until_all_serve()
     with zookeeper.client(first) as client:
@@ -85,6 +88,7 @@ def established(servers: Servers) -> list[tuple[int, str, dict[str, Any]]]:
     return sorted(found, key=lambda term: term[0])
 
 
+@pytest.mark.system
 def test_the_status_of_each_server_names_its_role(zookeeper: Servers) -> None:
     leader = zookeeper.wait_until_all_serve()
     for host, system in zookeeper.systems.items():

@@ -22,6 +22,8 @@ from onethrone.node.config import Config
 from onethrone.node.properties import ConfigError
 from onethrone.node.zoo_cfg import load
 
+pytestmark = pytest.mark.system
+
 HERE = Path(__file__).parent
 CASES = {path.stem: path.read_bytes() for path in sorted((HERE / "zoo").glob("*.cfg"))}
 REPORTED = {

@@ -1,0 +1,41 @@
+"""The suite itself: its layout, its tiers, and what they install."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+
+import pytest
+
+from tests.support.paths import ROOT, TESTS
+
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+IMPORT_OF_TESTS = re.compile(r"^ *(?:from|import) tests\b.*\b(?:test_\w+|conftest)\b", re.MULTILINE)
+
+
+def test_helpers_are_not_imported_from_test_files() -> None:
+    imports = {str(file): IMPORT_OF_TESTS.findall(file.read_text(encoding="utf-8")) for file in TESTS.rglob("*.py")}
+    assert {file: lines for file, lines in imports.items() if lines} == {}
+
+
+@pytest.mark.parametrize("package", ["checker", "harness", "nemesis", "node"])
+def test_folders_of_tests_mirror_the_packages(package: str) -> None:
+    folders = {file.parent.relative_to(TESTS) for file in (TESTS / package).rglob("test_*.py")}
+    assert [folder for folder in folders if not (ROOT / folder / "__init__.py").exists()] == []
+
+
+def test_the_makefile_gives_every_marker_a_tier() -> None:
+    markers = {line.partition(":")[0] for line in PROJECT["tool"]["pytest"]["ini_options"]["markers"]}
+    tiers = re.findall(r"^(?:EXTRA|ON_REQUEST) := (.*)", (ROOT / "Makefile").read_text(encoding="utf-8"), re.MULTILINE)
+    assert {"lab", *" or ".join(tiers).split(" or ")} == markers
+
+
+def pinned_versions(lock: str) -> set[tuple[str, str]]:
+    return set(re.findall(r"^([\w.-]+)==(\S+)", (ROOT / lock).read_text(encoding="utf-8"), re.MULTILINE))
+
+
+def test_make_run_installs_every_dependency_at_the_version_that_is_tested() -> None:
+    runtime = pinned_versions("requirements-runtime.lock")
+    dependencies = {re.split(r"[^\w.-]", line)[0] for line in PROJECT["project"]["dependencies"]}
+    assert dependencies <= {name for name, _ in runtime}, "run `make lock`"
+    assert runtime <= pinned_versions("requirements.lock"), "run `make lock`"
