@@ -47,13 +47,13 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # generic in new version
     name = "size"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        found = re.fullmatch(r"([0-9]{1,6})([MGT])B?", str(value))
-        if found is None:
+        match = re.fullmatch(r"([0-9]{1,6})([MGT])B?", str(value))
+        if match is None:
             self.fail(f"{value} is not an amount of memory, such as 500M or 4G", param, ctx)
-        return int(found[1]) << _UNITS[found[2]]
+        return int(match[1]) << _UNITS[match[2]]
 
 
-def _size(size: int) -> str:
+def _format_size(size: int) -> str:
     return f"{size >> 20}M" if size % 2**30 else f"{size >> 30}G"
 
 
@@ -66,12 +66,12 @@ def _size(size: int) -> str:
 @click.option(
     "--reorderings",
     type=click.IntRange(0, 65_535),
-    help="Maximum number of events out of the usual order. Default: no limit.",
+    help="Maximum number of events that may overtake an earlier one. Default: no limit.",
 )
 @click.option("--bug", default="", metavar="NAME", show_default=False, help="Plant this bug in every server.")
 @click.option("--until", metavar="10m", type=Duration(), help="Stop after this long. Default: no limit.")
 @click.option(
-    "--memory", "memory_max", metavar="4G", type=Size(), default="4G", help="Stop before all processes hold this much."
+    "--memory", "memory_max", metavar="4G", type=Size(), default="4G", help="Limit the memory of all processes."
 )
 @click.option("--jobs", type=click.IntRange(1, 256), default=1, help="Number of processes.")
 @click.option("--scheduler", metavar="tcp://HOST:PORT", help="Run on the workers of this Dask cluster, not in --jobs.")
@@ -114,19 +114,19 @@ def explore(
     folders.check_writable(results)
     if resume is not None:
         for name in (*ExplorationBounds._fields, "bug"):
-            if _is_given(ctx, name):
+            if _was_passed(ctx, name):
                 raise UsageError(f"--{name}: the exploration in {resume} has its own", remedy=f"Leave out --{name}.")
     else:
         check_bug(bug, "")
-    if scheduler and _is_given(ctx, "jobs"):
+    if scheduler and _was_passed(ctx, "jobs"):
         raise UsageError("--jobs: with --scheduler, each worker of the cluster is one job", remedy="Leave out --jobs.")
-    place = _place(jobs, scheduler, quiet)
+    make_shards = _shard_factory(jobs, scheduler, quiet)
     try:
         if resume is not None:
-            exploration = _load(resume, place, reorderings, trusted)
+            exploration = _load(resume, make_shards, reorderings, trusted)
         else:
             bounds = ExplorationBounds(servers, crashes, partitions, epochs, writes)
-            exploration = Exploration(StateSpace(bounds, bugs.load(bug) if bug else Server, bug), place)
+            exploration = Exploration(StateSpace(bounds, bugs.load(bug) if bug else Server, bug), make_shards)
     except (workers.ShardLost, ClusterGone) as error:
         raise HarnessError(f"the exploration cannot begin: {error}") from None
     watch = _ExplorationWatch(exploration, reorderings, until, memory_max, quiet)
@@ -134,31 +134,31 @@ def explore(
         watch.run()
         result = _result(exploration, watch, results, resume)
     if "resume" in result:  # the file has the bounds of the ensemble, and nothing else
-        again = ["onethrone", "explore", "--resume", result["resume"]]
-        given = {"reorderings": reorderings, "until": f"{until or 0:g}", "jobs": jobs, "scheduler": scheduler}
-        for name, value in (given | {"results": results}).items():
-            again += [f"--{name}", str(value)] if _is_given(ctx, name) else []
-        if _is_given(ctx, "memory_max") and not watch.out_of_memory:
-            again += ["--memory", _size(memory_max)]
-        result["continue"] = shlex.join(again)
-    click.echo(json.dumps(result) if as_json else "\n".join(_in_words(result)))
+        argv = ["onethrone", "explore", "--resume", result["resume"]]
+        options = {"reorderings": reorderings, "until": f"{until or 0:g}", "jobs": jobs, "scheduler": scheduler}
+        for name, value in (options | {"results": results}).items():
+            argv += [f"--{name}", str(value)] if _was_passed(ctx, name) else []
+        if _was_passed(ctx, "memory_max") and not watch.out_of_memory:
+            argv += ["--memory", _format_size(memory_max)]
+        result["continue"] = shlex.join(argv)
+    click.echo(json.dumps(result) if as_json else "\n".join(_format_result(result)))
     return exit_codes.of(result["valid"])
 
 
-def _place(jobs: int, scheduler: str | None, quiet: bool) -> ShardFactory:
+def _shard_factory(jobs: int, scheduler: str | None, quiet: bool) -> ShardFactory:
     if scheduler:
         dask_workers(scheduler, quiet)
         return functools.partial(workers.on_cluster, scheduler=scheduler)
     return functools.partial(workers.in_processes, count=jobs) if jobs > 1 else workers.in_this_process
 
 
-def _is_given(ctx: click.Context, name: str) -> bool:
+def _was_passed(ctx: click.Context, name: str) -> bool:
     return ctx.get_parameter_source(name) not in (None, click.core.ParameterSource.DEFAULT)
 
 
-def _load(file: Path, place: ShardFactory, reorderings: int | None, trusted: bool) -> Exploration:
+def _load(file: Path, make_shards: ShardFactory, reorderings: int | None, trusted: bool) -> Exploration:
     try:
-        exploration = Exploration.load(file, place, trusted=trusted)
+        exploration = Exploration.load(file, make_shards, trusted=trusted)
     except OSError as error:
         raise UsageError(f"{file}: cannot be read: {error.strerror}") from None
     if reorderings is not None and reorderings < exploration.reorderings:
@@ -187,7 +187,7 @@ class _ExplorationWatch:
         self.out_of_memory = False
         self.lost = False
         """A shard is lost, so nothing can be saved."""
-        self.began = self.said_at = time.monotonic()
+        self.started = self.said_at = time.monotonic()
         self.levels_said = len(exploration.growth)
 
     def run(self) -> None:
@@ -195,8 +195,8 @@ class _ExplorationWatch:
         gc.freeze()
         gc.disable()  # no state refers to itself, and there are millions
         try:
-            if self.exploration.run(self._is_broken, self._go_on, self.reorderings):
-                self.stopped = ""  # it was done before it heard the signal
+            if self.exploration.run(self._is_broken, self._should_continue, self.reorderings):
+                self.stopped = ""  # it finished before it noticed the signal
         except workers.ShardLost as error:
             self.lose(error)
         finally:
@@ -217,19 +217,19 @@ class _ExplorationWatch:
             signals.interrupt(number, frame)
 
     def _is_broken(self, choices: list[int]) -> bool:
-        return PathRunner(self.exploration.ensembles, None).retell(choices).valid is False
+        return PathRunner(self.exploration.space, None).run_path(choices).valid is False
 
-    def _go_on(self) -> bool:
+    def _should_continue(self) -> bool:
         now = time.monotonic()
-        if self.until_s is not None and now - self.began > self.until_s:
+        if self.until_s is not None and now - self.started > self.until_s:
             self.stopped = self.stopped or f"the time is up after {self.until_s:g} s"
         elif self.exploration.memory_needed > self.memory_max:
             self.out_of_memory = True
-            self.stopped = self.stopped or f"it takes more than --memory {_size(self.memory_max)} to go on"
+            self.stopped = self.stopped or f"it takes more than --memory {_format_size(self.memory_max)} to go on"
         if not self.quiet and now - self.said_at >= LINE_EVERY_S:
             self.said_at = now
             for line in self._progress():
-                print(f"{now - self.began:7.1f}s  {line}", file=sys.stderr, flush=True)
+                print(f"{now - self.started:7.1f}s  {line}", file=sys.stderr, flush=True)
         return not self.stopped
 
     def _progress(self) -> list[str]:
@@ -243,12 +243,12 @@ class _ExplorationWatch:
 
 
 def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, resumed: Path | None) -> dict[str, Any]:
-    ensembles = exploration.ensembles
-    complete = exploration.found is None and not watch.stopped
+    space = exploration.space
+    complete = exploration.counterexample is None and not watch.stopped
     result: dict[str, Any] = {
         "valid": "unknown",
-        "bounds": ensembles.bounds._asdict(),
-        "bug": ensembles.bug or None,
+        "bounds": space.bounds._asdict(),
+        "bug": space.bug or None,
         "complete": complete,
         "every_order": exploration.every_order,
         "reorderings": exploration.explored,
@@ -257,18 +257,20 @@ def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, r
         "depth": exploration.deepest,
         "settled": exploration.settled,
         "waiting": exploration.waiting,
-        "beyond": exploration.beyond,
+        "out_of_bounds": exploration.out_of_bounds,
         "dismissed": exploration.dismissed,
         "longest_without_leader_s": exploration.longest_ms / 1000 if exploration.longest_ms < NEVER_MS else None,
         "jobs": exploration.shards,
         "core_s": round(exploration.seconds, 2),
-        "wall_s": round(time.monotonic() - watch.began, 2),
+        "wall_s": round(time.monotonic() - watch.started, 2),
         "transitions_per_core_s": round(exploration.transitions / (exploration.seconds or 1)),
         "growth": [level._asdict() for level in exploration.growth],
         "stopped": watch.stopped or None,
     }
-    if exploration.found is not None:
-        result |= {"valid": False, "steps": len(exploration.found)} | _keep(exploration, results)
+    if exploration.counterexample is not None:
+        result |= {"valid": False, "steps": len(exploration.counterexample)} | _save_counterexample(
+            exploration, results
+        )
     elif complete:
         result["valid"] = True if exploration.settled and exploration.longest_ms <= CONVERGENCE_MS else "unknown"
     else:
@@ -281,23 +283,23 @@ def _result(exploration: Exploration, watch: _ExplorationWatch, results: Path, r
     return result
 
 
-def _command(ensembles: StateSpace) -> str:
-    words = ["onethrone", "explore"]
-    for name, value in ensembles.bounds._asdict().items():
-        words += [f"--{name}", str(value)]
-    return shlex.join([*words, *(["--bug", ensembles.bug] if ensembles.bug else [])])
+def _command(space: StateSpace) -> str:
+    argv = ["onethrone", "explore"]
+    for name, value in space.bounds._asdict().items():
+        argv += [f"--{name}", str(value)]
+    return shlex.join([*argv, *(["--bug", space.bug] if space.bug else [])])
 
 
-def _keep(exploration: Exploration, results: Path) -> dict[str, Any]:
+def _save_counterexample(exploration: Exploration, results: Path) -> dict[str, Any]:
     folder = folders.create(results, NAME)
     folder.begin()
     try:
         verdict = save_counterexample(
-            exploration.ensembles, exploration.found or [], folder.path, _command(exploration.ensembles)
+            exploration.space, exploration.counterexample or [], folder.path, _command(exploration.space)
         )
     except OSError as error:
-        why = f"a promise is broken, but its run cannot be kept: {error.strerror or error}"
-        raise HarnessError(f"{folder.path}: {why}", remedy="Make room, and explore again.") from None
+        reason = f"a promise is broken, but its run cannot be saved: {error.strerror or error}"
+        raise HarnessError(f"{folder.path}: {reason}", remedy="Make room, and explore again.") from None
     finally:
         folder.end()
     path = str(folder.path)
@@ -310,24 +312,26 @@ def _save(exploration: Exploration, results: Path, resumed: Path | None) -> Path
         file.parent.mkdir(parents=True, exist_ok=True)
         exploration.save(file)
     except OSError as error:
-        why = f"the exploration cannot be saved: {error.strerror or error}"
-        left = " The file is as it was before." if resumed else ""
-        raise HarnessError(f"{file}: {why}", remedy=f"It had explored {_orders(exploration.explored)}.{left}") from None
+        reason = f"the exploration cannot be saved: {error.strerror or error}"
+        note = " The file is as it was before." if resumed else ""
+        raise HarnessError(
+            f"{file}: {reason}", remedy=f"It had explored {_orders(exploration.explored)}.{note}"
+        ) from None
     return file
 
 
-def _in_words(result: dict[str, Any]) -> list[str]:
+def _format_result(result: dict[str, Any]) -> list[str]:
     bounds = result["bounds"]
     names = {"crashes": ("crash", "crashes")}
     within = ", ".join(plural(count, *names.get(name, (name[:-1],))) for name, count in bounds.items())
     orders = "every order of events" if result["every_order"] else _orders(result["reorderings"])
     if result["valid"] is False:
-        first = [result["summary"], f"The way there takes {plural(result['steps'], 'step')}."]
+        first = [result["summary"], f"The counterexample has {plural(result['steps'], 'step')}."]
     elif result["complete"]:
         first = [f"Complete within these bounds: {within}; {orders}."]
         longest_s = result["longest_without_leader_s"]
         if not result["settled"]:
-            first.append("Unknown: on no way did all servers get a leader, so nothing was shown.")
+            first.append("Unknown: the servers never agreed on a leader within these bounds, so nothing was shown.")
         elif result["valid"] == "unknown":
             first.append("Unknown: a majority may stay without a leader, but the checkers do not say so.")
         else:
@@ -336,20 +340,20 @@ def _in_words(result: dict[str, Any]) -> list[str]:
         first = [f"Incomplete: {result['stopped']}. Bounds: {within}. Explored so far: {orders}."]
         if result["lost"]:
             first.append("The states that this command found could not be saved.")
-    figures = (
+    totals = (
         f"{plural(result['states'], 'state')}, {plural(result['transitions'], 'transition')}, "
         f"up to {plural(result['depth'], 'step')} deep, in {result['wall_s']:.1f} s"
     )
     last = [report_in(Path(result["run"])) or result["run"]] if "run" in result else []
     last += [f"continue: {result['continue']}"] if "continue" in result else []
-    return [*first, figures, *last]
+    return [*first, totals, *last]
 
 
 def _orders(reorderings: int) -> str:
     if reorderings < 0:
-        return "a part of the usual order"
+        return "part of the default order"
     return (
-        f"the usual order, and every order with up to {plural(reorderings, 'reordering')}"
+        f"the default order, and every order with up to {plural(reorderings, 'reordering')}"
         if reorderings
-        else "the usual order"
+        else "the default order"
     )

@@ -21,19 +21,17 @@ from onethrone.harness.common import exit_codes
 @click.argument("run", type=RunPath())
 @click.option("--server", metavar="HOST", help="Replay only this server. Default: all.")
 @click.option(
-    "--step", is_flag=True, help="Walk through the server's inputs, with the effects and the state after each."
+    "--step", is_flag=True, help="Step through one server's inputs, with the effects and state changes of each."
 )
 @click.option(
     "--from",
     "since",
     metavar="TIME",
-    help="Start the walk at a time of the run (12.5s) or a line of the journal (line:812).",
+    help="Start stepping at a time of the run (12.5s) or a line of the journal (line:812).",
 )
-@click.option("--until", metavar="TIME", help="End the walk at this time or line, and print the server's whole state.")
-@click.option("--whole", is_flag=True, help="Print the whole state at each step, not only what changed.")
-@click.option(
-    "--bug", metavar="NAME|none", help="Feed the inputs to the core with this bug. Default: the core that ran."
-)
+@click.option("--until", metavar="TIME", help="Stop at this time or line, and print the server's full state.")
+@click.option("--full-state", is_flag=True, help="Print the full state at each step, not only what changed.")
+@click.option("--bug", metavar="NAME|none", help="Replay with this planted bug, or with none. Default: as in the run.")
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 def replay(
     run: Path,
@@ -41,11 +39,11 @@ def replay(
     step: bool,
     since: str | None,
     until: str | None,
-    whole: bool,
+    full_state: bool,
     bug: str | None,
     as_json: bool,
 ) -> int:
-    """Feed each server's recorded inputs through the protocol core again.
+    """Replay each server's recorded inputs, and check that it behaves the same.
 
     RUN is a run's folder.  If transitions or effects differ, the first difference is shown.
 
@@ -54,32 +52,32 @@ def replay(
       onethrone replay results/latest --server n3 --until 12.5s --step
       onethrone replay results/latest --bug none
 
-    With --bug none, the first difference is where the correct core behaves differently.
+    With --bug none, the first difference is where the correct server behaves differently.
     """
     from onethrone.harness.replay.run import parse_bug, replay_run
     from onethrone.harness.replay.stepper import Position, step_through
 
-    core = parse_bug(bug)
-    if step or since or until or whole:
+    planted_bug = parse_bug(bug)
+    if step or since or until or full_state:
         if server is None:
-            raise UsageError("--step, --from, --until and --whole walk through one server's inputs; name it: --server")
+            raise UsageError("--step, --from, --until and --full-state need a server", remedy="Name one with --server.")
         if as_json:
-            raise UsageError("--json prints no walk; leave --step, --from, --until and --whole out")
+            raise UsageError("--json cannot be combined with --step, --from, --until or --full-state")
         on_terminal = step and sys.stdin.isatty() and sys.stdout.isatty()
         same = step_through(
             run,
             server,
             since=Position(since, "--from") if since else None,
             until=Position(until, "--until") if until else None,
-            step=step or whole,
-            whole=whole,
-            bug=core,
-            say=click.echo,
+            verbose=step or full_state,
+            full_state=full_state,
+            bug=planted_bug,
+            write=click.echo,
             ask=input if on_terminal else None,
         )
         return exit_codes.VALID if same else exit_codes.INVALID
 
-    result = replay_run(run, server, core)
+    result = replay_run(run, server, planted_bug)
     if as_json:
         click.echo(json.dumps(result.to_json()))
     else:

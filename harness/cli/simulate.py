@@ -365,13 +365,13 @@ def _keep_failing(keeper: _Keeper, tally: SweepTally) -> dict[int, Path]:
         try:
             run, folder = keeper.keep(recipe)
         except (HarnessError, UsageError) as error:  # what was counted is worth more than a folder
-            tally.troubles.append(f"seed {ended.seed} could not be kept: {error}")
+            tally.problems.append(f"seed {ended.seed} could not be kept: {error}")
             break
         if not kept:  # one explanation takes as long as a hundred seeds
             keeper.explain(recipe, run, folder)
         kept[ended.seed] = folder
         if classify(run)[1] != ended.summary:
-            tally.troubles.append(
+            tally.problems.append(
                 f"seed {ended.seed} ended otherwise when it was run again: the simulator is not deterministic"
             )
     return kept
@@ -416,7 +416,7 @@ def _result(
         ],
         "again": again,
         "canary": {"runs": tally.canary_runs, "found": tally.canary_found},
-        "troubles": tally.troubles,
+        "troubles": tally.problems,
         "reached": dict(sorted(tally.reached.items())),
         "never_reached": coverage_points.unreached(tally.reached),
         "workers": workers,

@@ -195,7 +195,7 @@ def shrink_on_hosts(
         faults_before=len(schedule.faults),
         runs=len(fails.tried),
         took_s=round(time.monotonic() - began, 1),
-        whole=search.whole,
+        whole=search.complete,
         interrupted=search.interrupted,
     )
 

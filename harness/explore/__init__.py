@@ -1,14 +1,14 @@
-"""Exhaustive exploration: every order of events within bounds, of the protocol core that runs on hosts.
+"""Exhaustive exploration: a model checker that tries every order of events, within bounds, on the real protocol core.
 
-The files, in the order in which to read them:
+The modules, in reading order:
 
-    numbering     states of a server without absolute times and connection ids, so that equal ones are equal
-    local         what each event makes of each state of a server, worked out once
-    ensemble      servers, connections and faults together: every state, and every way on from it
-    waiting       how long a majority waits for a leader from a state on
-    queue         states that wait, on disk
-    shard         the states that one process owns, and a round of looking at them
-    workers       where shards live: here, in processes, on a Dask cluster
-    search        breadth first through these, reorderings last
-    retelling     the way to a state again, with real servers, as an ordinary run's folder
+    canonical       server states without absolute times and connection ids, so that equivalent ones are equal
+    server_states   the states of a single server, and its cached step for each event
+    state_space     the states of an ensemble (servers, connections, faults), and the transitions between them
+    convergence     how long a majority waits for a leader, from a given state
+    queue           a queue of states that spills to disk
+    shard           the states that one process owns, and a round of expanding them
+    workers         where shards run: in this process, in child processes, or on a Dask cluster
+    search          breadth-first search, with the fewest reorderings first
+    counterexample  replays a path on real servers, and saves it as an ordinary run folder
 """

@@ -1,16 +1,16 @@
-"""States of a server without absolute times and connection ids: two that go on alike are equal, and have one key.
+"""The canonical form of a server's state: without absolute times and connection ids, equivalent states are equal.
 
-The model.  The core is told the time and the ids of connections, and stores both.  Here they are numbers that nothing
-else in a state comes near: it is always `NOW`, and connections are numbered from `CONN`.  So they are found in a state
-without knowing its fields, also in those that a planted bug adds.
+The model.  The core stores times and connection ids.  Here both are numbers far from any other in a state: the time is
+always `NOW`, and connections are numbered from `CONN`.  So they can be recognized without knowing the fields, even in
+those that a planted bug adds.
 
-1.  `renumbered` copies a state.  Times move back by what has passed, and connections get the numbers that they are
-    given.  A time that lies further back than `PAST` stays there: no limit of the protocol is as long.
-2.  `key` is equal for two states if and only if the core cannot tell them apart.  The order of a dict counts only from
-    connections to what a server holds of them: in this order a leader sends, and a crash may fall in between.
-3.  `number_of` is 60 bits of a key's digest.  So every process gives a state the same number, without asking another.
+1.  `renumbered` copies a state.  It moves times back by the time that has passed, and renumbers the connections.  Times
+    stop at `PAST`, since no timeout of the protocol is longer.
+2.  `key` is equal for two states if and only if the core cannot tell them apart.  The order of a dict counts only if
+    its keys are connections: a leader sends in that order, and may crash in between.
+3.  `number_of` is 60 bits of a key's digest, so all processes agree on a state's number without communicating.
 
-What never changes (configuration, quorums, messages, votes) is shared by all copies.
+All copies share the immutable parts: configuration, quorums, messages and votes.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ PAST: Final = 2_000 * MS
 _OWN_KEYS = frozenset((int, str, bytes, bool, float, type(None), Notification, QuorumPacket, Vote, Ballot))
 _SHARED = _OWN_KEYS - {int} | {Config, Majority, Hierarchical}
 _REPLACED = frozenset(("addresses", "reported"))
-"""Fields that the core never changes but by putting another value there; they hold neither times nor connections."""
+"""Fields that the core only ever replaces as a whole. They hold neither times nor connections."""
 
 
 def renumbered(value: Any, passed: int, conns: Mapping[int, int]) -> Any:
@@ -47,7 +47,7 @@ def renumbered(value: Any, passed: int, conns: Mapping[int, int]) -> Any:
 def _copied(  # noqa: PLR0911 - one for each kind of value
     value: Any, passed: int, conns: Mapping[int, int], copies: dict[int, Any]
 ) -> Any:
-    """`copies` are those that were made, by the id of the original: what was one thing stays one."""
+    """`copies` maps the id of each original to its copy, so that shared objects stay shared."""
     kind = value.__class__
     if kind is int:
         if value < _LOWEST:
@@ -58,24 +58,28 @@ def _copied(  # noqa: PLR0911 - one for each kind of value
     if kind in _SHARED:
         return value
     if kind is tuple:
-        return tuple([_copied(each, passed, conns, copies) for each in value])
+        return tuple([_copied(item, passed, conns, copies) for item in value])
     if isinstance(value, tuple | frozenset):  # such as transactions: they hold neither
         return value
-    if id(value) in copies:
-        return copies[id(value)]
+    if id(value) not in copies:
+        copies[id(value)] = _copied_mutable(value, passed, conns, copies)
+    return copies[id(value)]
+
+
+def _copied_mutable(value: Any, passed: int, conns: Mapping[int, int], copies: dict[int, Any]) -> Any:
+    kind = value.__class__
     if kind is dict:
         copy: Any = {
-            _copied(name, passed, conns, copies): _copied(each, passed, conns, copies) for name, each in value.items()
+            _copied(name, passed, conns, copies): _copied(item, passed, conns, copies) for name, item in value.items()
         }
     elif kind is list or kind is set:
-        copy = kind([_copied(each, passed, conns, copies) for each in value])
+        copy = kind([_copied(item, passed, conns, copies) for item in value])
     else:
         copy = object.__new__(kind)
         copy.__dict__ = fields = value.__dict__.copy()
         for name, field in fields.items():
             if field >= _LOWEST if type(field) is int else not (type(field) in _SHARED or name in _REPLACED):
                 fields[name] = _copied(field, passed, conns, copies)
-    copies[id(value)] = copy
     return copy
 
 
@@ -85,14 +89,14 @@ def key(value: Any) -> Hashable:  # noqa: PLR0911 - one for each kind of value
     if kind in _OWN_KEYS:
         return value  # type: ignore[no-any-return]
     if kind is dict:
-        items = [(name, key(each)) for name, each in value.items()]
+        items = [(name, key(item)) for name, item in value.items()]
         if items and (items[0][0].__class__ is not int or items[0][0] < CONN or items[0][1].__class__ is int):
             items.sort(key=_first)
         return tuple(items)
     if kind in _SHARED:
         return None  # the same in all states
     if kind is list or kind is tuple:
-        return tuple([key(each) for each in value])
+        return tuple([key(item) for item in value])
     if isinstance(value, tuple | frozenset):
         return value
     if kind is set:

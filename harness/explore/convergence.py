@@ -1,11 +1,11 @@
 """How long a majority waits for a leader, once nothing more goes wrong.
 
-The model.  From a state, the usual ways lead on (`StateSpace.usual`): no fault begins, none ends, and nothing is late.
-The wait ends when all servers of the majority serve under one of them, as the promise `convergence` has it.
+The model.  From a state, the usual transitions lead on (`StateSpace.usual`): no fault begins, none ends, and nothing is
+late. The wait ends when all servers of the majority serve under one of them, as the promise `convergence` has it.
 
 The bounds of an exploration do not end a wait.  Servers that elect a dead leader again and again leave the bound on
 rounds after 7.7 s, and would look as if they had a leader in time.  So a wait is followed beyond the bounds.
-Nor is all well for good when the search has nothing left to do in a state: `steps_to_failure` lets time pass there.
+A settled state may still go wrong later: `steps_to_failure` lets time pass there.
 """
 
 from __future__ import annotations
@@ -24,33 +24,33 @@ STEPS_MAX = 1 << 14
 """Usual steps after which a leader that has not come never does."""
 
 
-def elapsed_ms(way: Transition) -> int:
-    """How much time passes on a way."""
-    return sum([event[1] // MS for _, event, _ in way.acts if event[0] == LATER])
+def elapsed_ms(transition: Transition) -> int:
+    """How much time passes on a transition."""
+    return sum([event[1] // MS for _, event, _ in transition.actions if event[0] == LATER])
 
 
-def wait_for_leader(ensembles: StateSpace, state: State) -> tuple[int, int]:
+def wait_for_leader(space: StateSpace, state: State) -> tuple[int, int]:
     """The wait from this state in ms, or `NEVER_MS`; and the number of usual steps that show it."""
     wait_ms = steps = 0
-    while ensembles.lacks_leader(state):
+    while space.lacks_leader(state):
         if wait_ms > FOLLOWED_MS or steps == STEPS_MAX:
             return NEVER_MS, steps
-        way = ensembles.usual(state)
-        state, wait_ms, steps = way.state, wait_ms + elapsed_ms(way), steps + 1
-        if way.wrong:  # a server that has failed is down, which would excuse the others
+        transition = space.usual(state)
+        state, wait_ms, steps = transition.state, wait_ms + elapsed_ms(transition), steps + 1
+        if transition.suspicion:  # a server that has failed is down, which would excuse the others
             return NEVER_MS, steps
     return wait_ms, steps
 
 
-def steps_to_failure(ensembles: StateSpace, state: State) -> int:
-    """The number of usual steps after which a settled ensemble looks wrong; 0 if it comes round or stays well."""
+def steps_to_failure(space: StateSpace, state: State) -> int:
+    """The number of usual steps after which a settled ensemble looks wrong; 0 if it cycles or stays healthy."""
     seen, time_ms = {state}, 0
     while time_ms <= FOLLOWED_MS and len(seen) < STEPS_MAX:
-        way = ensembles.usual(state)
-        state, time_ms = way.state, time_ms + elapsed_ms(way)
-        if way.wrong or ensembles.differ(state):
+        transition = space.usual(state)
+        state, time_ms = transition.state, time_ms + elapsed_ms(transition)
+        if transition.suspicion or space.diverged(state):
             return len(seen)
-        wait_ms, steps = wait_for_leader(ensembles, state)
+        wait_ms, steps = wait_for_leader(space, state)
         if wait_ms > CONVERGENCE_MS:
             return len(seen) + steps
         if state in seen:

@@ -1,4 +1,4 @@
-"""States that wait to be looked at.  There may be far more of them than fit into memory."""
+"""A queue of states to expand, which spills to disk: there may be far more of them than fit into memory."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from onethrone.harness.explore.state_space import State
 IN_MEMORY = 5_000
 """Maximum number of states that a queue holds in memory at either end."""
 
-Waiting = tuple[int, int, State]
+QueuedState = tuple[int, int, State]
 """A state's fingerprint, the events that are asleep in it, and the state."""
 
 
 class StateQueue:
-    """First in, first out.  All but its two ends is in a file that has no name, and so cannot be left behind."""
+    """First in, first out. All but its two ends is in an unnamed file, which cannot be left behind."""
 
     def __init__(self) -> None:
-        self._first: list[Waiting] = []
-        self._last: list[Waiting] = []
+        self._first: list[QueuedState] = []
+        self._last: list[QueuedState] = []
         self._file: IO[bytes] | None = None
         self._pieces: list[tuple[int, int]] = []
         """Where each piece of the file begins that was not read yet, and its size."""
@@ -31,10 +31,10 @@ class StateQueue:
     def __len__(self) -> int:
         return self._count
 
-    def append(self, waiting: Waiting) -> None:
+    def append(self, entry: QueuedState) -> None:
         """Raises OSError."""
         self._count += 1
-        self._last.append(waiting)
+        self._last.append(entry)
         if len(self._last) >= IN_MEMORY:
             if self._file is None:
                 self._file = tempfile.TemporaryFile()  # noqa: SIM115 - it lives as long as the queue
@@ -42,8 +42,8 @@ class StateQueue:
             self._file.flush()
             self._last = []
 
-    def take(self, count: int) -> list[Waiting]:
-        """Takes out up to this many of the first states; at least one, if there is one."""
+    def take(self, count: int) -> list[QueuedState]:
+        """Remove and return up to `count` states; at least one unless the queue is empty."""
         if not self._first and self._pieces:
             self._first = self._read(*self._pieces.pop(0))
         elif not self._first:
@@ -53,8 +53,8 @@ class StateQueue:
         self._count -= len(taken)
         return taken
 
-    def pieces(self) -> Iterator[list[Waiting]]:
-        """All of it, in order; nothing is taken out."""
+    def pieces(self) -> Iterator[list[QueuedState]]:
+        """All states in order, without removing them."""
         yield self._first
         for piece in self._pieces:
             yield self._read(*piece)
@@ -64,7 +64,7 @@ class StateQueue:
         if self._file is not None:
             self._file.close()
 
-    def _read(self, offset: int, size: int) -> list[Waiting]:
+    def _read(self, offset: int, size: int) -> list[QueuedState]:
         assert self._file is not None
-        piece: list[Waiting] = marshal.loads(os.pread(self._file.fileno(), size, offset))
+        piece: list[QueuedState] = marshal.loads(os.pread(self._file.fileno(), size, offset))
         return piece

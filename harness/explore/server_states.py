@@ -1,16 +1,16 @@
-"""What each event makes of each state of one server: worked out once by the core itself, and looked up ever after.
+"""The states of a single server, and its step for each event: computed once by the core, and cached.
 
-The model.  Few states of single servers make up very many states of an ensemble, and the core is a pure function.  So
-`LocalSteps` numbers the states of servers (`LocalState`), and remembers the step of the core for each pair of a state
-and an event (`LocalStep`).  An ensemble's state holds these numbers, and copying it copies no server.
+The model.  A few states of single servers combine into very many states of an ensemble, and the core is a pure
+function.  So `LocalSteps` numbers the server states (`LocalState`) and caches the core's step for each state and event
+(`LocalStep`).  An ensemble's state holds only these numbers, so copying it copies no server.
 
-1.  A state is a server's core, its disk, its open connections, and what it said last of its promises.  A dead server's
-    is its disk and what it said.  Connections have labels: 0, 1, 2 ..., in the order of `Connection`.
-2.  An event is a tuple: its kind (below), and what belongs to it.  Messages are numbers, too.
-3.  Effects are what others can notice, in order.  `LocalStep.dead_after` has the server's state if it dies after so
-    many of them.
-4.  `wrong` is a first suspicion that a promise is broken, in words.  It accuses nobody: the checkers judge the history
-    of the run (`harness.explore.counterexample`).  It only has to miss nothing that they would find.
+1.  A state consists of a server's core, its disk, its open connections, and the epochs that it reported last.  A dead
+    server has only its disk and those epochs.  Connections are labeled 0, 1, 2 ..., in the order of `Connection`.
+2.  An event is a tuple of its kind (below) and its arguments.  Messages are numbered, too.
+3.  A step lists only the effects that others can observe.  `LocalStep.dead_after[n]` is the server's state if it
+    crashes after n of them.
+4.  A `suspicion` describes a possible violation.  It is no verdict: the checkers judge the run's history
+    (`harness.explore.counterexample`).  It only must not miss anything that they would find.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ SEND, CLOSE, DIAL, STORE, ESTABLISHED, ACKNOWLEDGED = range(6)
 """Kinds of effects: (SEND, label, message), (CLOSE, label), (DIAL, label, peer, port, timeout in ns), (STORE,),
 (ESTABLISHED, epoch), (ACKNOWLEDGED, value)."""
 
-_LEAVE_A_TRACE = (Report, *STORAGE_EFFECTS)
+_PERSISTENT = (Report, *STORAGE_EFFECTS)
 """The effects that a dead server's state depends on."""
 
 LocalEvent = tuple[Any, ...]
@@ -65,7 +65,7 @@ class Connection(NamedTuple):
 
     peer: int
     port: str
-    dialled: bool
+    dialed: bool
 
 
 class ReportedEpochs(NamedTuple):
@@ -77,10 +77,23 @@ class ReportedEpochs(NamedTuple):
 
 
 class LocalState:
-    """A state of one server; `server` is None while it is down.  `wrong` is what it died of, or died with."""
+    """A state of one server. `server` is None while it is down, and `suspicion` is what was wrong at its death."""
 
-    __slots__ = ("conns", "disk", "due", "epoch", "holds", "leader", "round", "said", "server", "serves", "sid",
-                 "timers", "wrong")  # fmt: skip
+    __slots__ = (
+        "conns",
+        "disk",
+        "due",
+        "epoch",
+        "epochs_reported",
+        "holds",
+        "leader",
+        "round",
+        "server",
+        "serves",
+        "sid",
+        "suspicion",
+        "timers",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -88,20 +101,20 @@ class LocalState:
         server: Server | None,
         disk: Disk,
         conns: tuple[Connection, ...],
-        said: ReportedEpochs,
-        wrong: str,
+        epochs_reported: ReportedEpochs,
+        suspicion: str,
     ) -> None:
         self.sid = sid
         self.server = server
         self.disk = disk
         self.conns = conns
-        self.said = said
-        self.wrong = wrong
+        self.epochs_reported = epochs_reported
+        self.suspicion = suspicion
         self.epoch = disk.epochs["acceptedEpoch"]
         self.timers: tuple[tuple[int, str], ...] = ()
         """When each is due, in nanoseconds from now, and its name."""
         self.leader = DOWN
-        """Whom it serves under; 0 if it runs and serves nobody."""
+        """The leader that it serves under; 0 if it runs without one."""
         self.serves: tuple[int, int] | None = None
         """That leader and its epoch, as it reported them last; (0, 0) if there is none, and None while it is down."""
         self.round = 0
@@ -118,16 +131,19 @@ class LocalState:
 
 
 class LocalStep(NamedTuple):
-    """`names` has the new label of each connection that was open before or was dialled, and GONE.  A server that dies
-    after some of the effects is in the state `dead_after`, and has performed what the core asked for `up_to`."""
+    """The result of one event.
+
+    `names` maps each old or newly dialed label to its new label, or to GONE. A server that crashes after n of the
+    `effects` is in the state `dead_after[n]`, and has performed `up_to[n]` of the core's own effects.
+    """
 
     after: int
     effects: tuple[tuple[Any, ...], ...]
     names: tuple[int, ...]
     dead_after: tuple[int, ...]
     up_to: tuple[int, ...]
-    wrong: str
-    inward: bool = False
+    suspicion: str
+    internal: bool = False
     """It has no effect and changes no label, as most steps do."""
 
 
@@ -143,45 +159,47 @@ class LocalSteps:
 
     @property
     def tables(self) -> tuple[dict[Any, Any], ...]:
-        """All that it knows.  They only grow, and their entries are valid in any other process."""
+        """The caches. They only grow, and their entries are valid in any process."""
         return self.states, self.messages, self._steps
 
-    def newcomer(self, sid: int) -> int:
+    def initial_state(self, sid: int) -> int:
         """A server that never ran, with an empty disk."""
         return self._number(sid, None, Disk(Durable(0, 0, 0, b"", ())), (), ReportedEpochs())
 
     def step(self, state: int, event: LocalEvent) -> LocalStep:
-        found = self._steps.get((state, event))
-        if found is None:
-            found = self._steps[state, event] = self._work_out(self.states[state], event)
-        return found
+        step = self._steps.get((state, event))
+        if step is None:
+            step = self._steps[state, event] = self._compute_step(self.states[state], event)
+        return step
 
     def death(self, state: int) -> int:
-        """The server dies as it is."""
+        """The state after a crash in this state."""
         local = self.states[state]
-        return self._dead(local.sid, local.disk, local.said, "")
+        return self._dead(local.sid, local.disk, local.epochs_reported, "")
 
     # ---- one step of the core --------------------------------------------------------------------------------------
 
-    def _work_out(self, state: LocalState, event: LocalEvent) -> LocalStep:
+    def _compute_step(self, state: LocalState, event: LocalEvent) -> LocalStep:
         sid, conns = state.sid, list[Connection | None](state.conns)
         if event[0] == LATER:
             server = renumbered(state.server, event[1], {})
             server.now = NOW
             clear_dead_fields(server)
             same = tuple(range(len(conns)))
-            return LocalStep(self._number(sid, server, state.disk, state.conns, state.said), (), same, (), (), "")
+            return LocalStep(
+                self._number(sid, server, state.disk, state.conns, state.epochs_reported), (), same, (), (), ""
+            )
         try:
             server, effects = self._run(state, event, conns)
         except StorageError as error:
-            return self._ended(state, f"server {sid} does not start: {error}")
+            return self._failed(state, f"server {sid} does not start: {error}")
         except Exception as error:  # noqa: BLE001 - whatever it is, it ends the server, as in the agent
-            return self._ended(state, f"the core of server {sid} failed: {type(error).__name__}: {error}")
+            return self._failed(state, f"the core of server {sid} failed: {type(error).__name__}: {error}")
         return self._outcome(state, server, effects, conns)
 
-    def _ended(self, state: LocalState, why: str) -> LocalStep:
-        dead = self._number(state.sid, None, state.disk, (), state.said, why)
-        return LocalStep(dead, (), (GONE,) * (len(state.conns) + 1), (dead,), (0,), why)  # one may be new
+    def _failed(self, state: LocalState, reason: str) -> LocalStep:
+        dead = self._number(state.sid, None, state.disk, (), state.epochs_reported, reason)
+        return LocalStep(dead, (), (GONE,) * (len(state.conns) + 1), (dead,), (0,), reason)  # one may be new
 
     def _run(self, state: LocalState, event: LocalEvent, conns: list[Connection | None]) -> tuple[Server, list[Effect]]:
         if event[0] == START:
@@ -195,39 +213,41 @@ class LocalSteps:
         effects: list[Effect] = []
         if event[0] == LOST:
             conns[event[1]] = None
-        for told in core_events(event, self.messages, [CONN + label for label in range(len(conns))]):
-            effects += server.step(NOW, told)
+        for core_event in core_events(event, self.messages, [CONN + label for label in range(len(conns))]):
+            effects += server.step(NOW, core_event)
         return server, effects
 
     def _outcome(
         self, state: LocalState, server: Server, effects: list[Effect], conns: list[Connection | None]
     ) -> LocalStep:
-        disk, said, wrong = state.disk, state.said, ""
-        noticed: list[tuple[Any, ...]] = []
-        dead = [self._dead(state.sid, disk, said, wrong)]
+        disk, epochs_reported, suspicion = state.disk, state.epochs_reported, ""
+        visible: list[tuple[Any, ...]] = []
+        dead = [self._dead(state.sid, disk, epochs_reported, suspicion)]
         up_to = [0]
         reported = state.server.reported if state.server else {}
         for effect in effects:
-            seen: tuple[Any, ...] | None = None
+            visible_effect: tuple[Any, ...] | None = None
             if isinstance(effect, Report):
                 value = effect.value
-                wrong = wrong or suspicion(said, effect, server) or unproven(reported, value)
+                suspicion = (
+                    suspicion or check_report(epochs_reported, effect, server) or missing_evidence(reported, value)
+                )
                 if value["established"] and not _leads_the_same(reported, value):
-                    seen = (ESTABLISHED, value["epoch"])
-                said, reported = said_in(effect, said), value
+                    visible_effect = (ESTABLISHED, value["epoch"])
+                epochs_reported, reported = epochs_in(effect, epochs_reported), value
             elif isinstance(effect, STORAGE_EFFECTS):
                 disk = disk.copy()
                 disk.perform(effect)
-                seen = (STORE,)
+                visible_effect = (STORE,)
             else:
-                seen = self._on_connection(effect, conns)
-            if seen is not None:
-                noticed.append(seen)
+                visible_effect = self._on_connection(effect, conns)
+            if visible_effect is not None:
+                visible.append(visible_effect)
                 dead.append(dead[-1])
                 up_to.append(up_to[-1])
             up_to[-1] += 1
-            if isinstance(effect, _LEAVE_A_TRACE):
-                dead[-1] = self._dead(state.sid, disk, said, wrong)
+            if isinstance(effect, _PERSISTENT):
+                dead[-1] = self._dead(state.sid, disk, epochs_reported, suspicion)
         order = sorted((conn, label) for label, conn in enumerate(conns) if conn is not None)
         names = [GONE] * len(conns)
         for name, (_, label) in enumerate(order):
@@ -239,9 +259,9 @@ class LocalSteps:
             )
         server.next_conn = CONN
         clear_dead_fields(server)
-        after = self._number(state.sid, server, disk, tuple([conn for conn, _ in order]), said)
+        after = self._number(state.sid, server, disk, tuple([conn for conn, _ in order]), epochs_reported)
         return LocalStep(
-            after, tuple(noticed), tuple(names), tuple(dead), tuple(up_to), wrong, not (noticed or renames)
+            after, tuple(visible), tuple(names), tuple(dead), tuple(up_to), suspicion, not (visible or renames)
         )
 
     def _on_connection(self, effect: Effect, conns: list[Connection | None]) -> tuple[Any, ...] | None:
@@ -270,12 +290,12 @@ class LocalSteps:
         self.messages.setdefault(number, message)
         return number
 
-    def _dead(self, sid: int, disk: Disk, said: ReportedEpochs, wrong: str) -> int:
-        """A server that dies now.  What it said must be on its disk."""
+    def _dead(self, sid: int, disk: Disk, epochs_reported: ReportedEpochs, suspicion: str) -> int:
+        """The state of a server that crashes now. The epochs that it reported must be on its disk."""
         epochs = disk.epochs
-        if epochs["acceptedEpoch"] < said.accepted or epochs["currentEpoch"] < said.current:
-            wrong = wrong or f"server {sid} said more than is on its disk"
-        return self._number(sid, None, disk, (), said, wrong)
+        if epochs["acceptedEpoch"] < epochs_reported.accepted or epochs["currentEpoch"] < epochs_reported.current:
+            suspicion = suspicion or f"server {sid} reported a higher epoch than is on its disk"
+        return self._number(sid, None, disk, (), epochs_reported, suspicion)
 
     def _number(
         self,
@@ -283,17 +303,17 @@ class LocalSteps:
         server: Server | None,
         disk: Disk,
         conns: tuple[Connection, ...],
-        said: ReportedEpochs,
-        wrong: str = "",
+        epochs_reported: ReportedEpochs,
+        suspicion: str = "",
     ) -> int:
-        number = number_of((sid, key(server), key(disk), conns, said, wrong))
+        number = number_of((sid, key(server), key(disk), conns, epochs_reported, suspicion))
         if number not in self.states:
-            self.states[number] = LocalState(sid, server, disk, conns, said, wrong)
+            self.states[number] = LocalState(sid, server, disk, conns, epochs_reported, suspicion)
         return number
 
 
 def clear_dead_fields(server: Server) -> None:
-    """Takes out of a state what the core never reads again before it writes it anew.
+    """Reset the fields that the core will not read before it overwrites them, so that more states are equal.
 
     A planted bug may read what the correct server does not, so of its states only the count of half ticks is cut.
     """
@@ -303,13 +323,7 @@ def clear_dead_fields(server: Server) -> None:
     if server.__class__ is not Server:
         return
     looking = server.role == LOOKING
-    for peer in server.peers.values():  # of messages that were sent, it only matters that there are any
-        peer.last_sent = peer.last_sent and _SOME
-        peer.queued = peer.queued and _SOME
-        if peer.not_before <= NOW:
-            peer.not_before = 0
-        if not looking:
-            peer.unanswered_since = 0
+    _clear_peers(server, looking)
     if looking:
         server.vote = server.proposal
     else:
@@ -325,11 +339,21 @@ def clear_dead_fields(server: Server) -> None:
             leading.newleader_acks, leading.looking = set(), set()
 
 
-_SOME = Notification(0, 0, 0, 0, 0, 0, None)
+def _clear_peers(server: Server, looking: bool) -> None:
+    for peer in server.peers.values():  # of messages that were sent, it only matters that there are any
+        peer.last_sent = peer.last_sent and _PLACEHOLDER
+        peer.queued = peer.queued and _PLACEHOLDER
+        if peer.not_before <= NOW:
+            peer.not_before = 0
+        if not looking:
+            peer.unanswered_since = 0
+
+
+_PLACEHOLDER = Notification(0, 0, 0, 0, 0, 0, None)
 
 
 def core_events(event: LocalEvent, messages: Mapping[int, Any], conns: list[int]) -> list[Event]:
-    """What a core is told: `conns` has the ids of its connections, by label; of an accepted one it is the last."""
+    """The core's inputs for an event. `conns` has the connection ids by label; a newly accepted one comes last."""
     kind = event[0]
     if kind == MESSAGE:
         return [Received(conns[event[1]], messages[event[2]])]
@@ -348,7 +372,7 @@ def core_events(event: LocalEvent, messages: Mapping[int, Any], conns: list[int]
 # ---- suspicions ----------------------------------------------------------------------------------------------------
 
 
-def said_in(report: Report, before: ReportedEpochs) -> ReportedEpochs:
+def epochs_in(report: Report, before: ReportedEpochs) -> ReportedEpochs:
     granted = report.granted
     vote = before.granted if granted is None else (granted["epoch"], granted["to"])
     return ReportedEpochs(report.value["accepted_epoch"], report.value["current_epoch"], vote)
@@ -363,8 +387,8 @@ def _leads_the_same(before: Mapping[str, Any], value: Mapping[str, Any]) -> bool
     return bool(before.get("established")) and before["epoch"] == value["epoch"]
 
 
-def unproven(before: Mapping[str, Any], value: Mapping[str, Any]) -> str:
-    """What a leader's report does not show, though the step that it reports needs a quorum."""
+def missing_evidence(before: Mapping[str, Any], value: Mapping[str, Any]) -> str:
+    """Describe the quorum that a leader's report should show and does not, or return ""."""
     if value["role"] != "LEADING":
         return ""
     needed = {
@@ -376,9 +400,9 @@ def unproven(before: Mapping[str, Any], value: Mapping[str, Any]) -> str:
     return f"server {value['sid']} leads without {missing[0]}" if missing else ""
 
 
-def suspicion(before: ReportedEpochs, report: Report, server: Server) -> str:
-    """What is odd in a report, given what the same server said before."""
-    value, now = report.value, said_in(report, before)
+def check_report(before: ReportedEpochs, report: Report, server: Server) -> str:
+    """Describe what is suspicious in a report, given the server's earlier epochs, or return ""."""
+    value, now = report.value, epochs_in(report, before)
     if now.accepted < before.accepted or now.current < before.current or now.current > now.accepted:
         return f"server {server.sid}'s epochs went from {before[:2]} to {now[:2]}"
     if now.granted < before.granted or (now.granted[0] == before.granted[0] and now.granted[1] != before.granted[1]):
@@ -387,13 +411,13 @@ def suspicion(before: ReportedEpochs, report: Report, server: Server) -> str:
         return ""
     quorum, evidence = len(server.voters) // 2 + 1, value["evidence"]
     for kind in ("votes", "epoch_acks", "newleader_acks"):
-        shown = evidence.get(kind)
-        if kind == "votes" and isinstance(shown, dict):
-            shown = [
-                sid for sid, vote in shown.items() if vote["state"] != "LOOKING" or vote["round"] >= value["round"]
+        members = evidence.get(kind)
+        if kind == "votes" and isinstance(members, dict):
+            members = [
+                sid for sid, vote in members.items() if vote["state"] != "LOOKING" or vote["round"] >= value["round"]
             ]
-        if shown is not None and len(set(map(int, shown)) & server.voters) < quorum:
-            return f"server {server.sid} leads with {kind} of {sorted(shown)}"
+        if members is not None and len(set(map(int, members)) & server.voters) < quorum:
+            return f"server {server.sid} leads with {kind} of {sorted(members)}"
     if "own" in evidence and sum(ack <= evidence["own"] for ack in evidence["epoch_acks"].values()) < quorum:
         return f"server {server.sid} leads with a history that is worse than a quorum's"
     return ""

@@ -1,15 +1,15 @@
 """One share of an exploration's states: those whose fingerprint leaves the same remainder.
 
 The model.  Of k shards, number i owns the states with `fingerprint % k == i`.  Only it knows whether such a state was
-seen, and only it looks at one.  Shards never talk to each other.  They return *mail*, a packet for each shard, and the
+seen, and only it expands one.  Shards never talk to each other.  They return *mail*, a packet for each shard, and the
 search (`harness.explore.search`) delivers it before the next round.
 
-1.  A state is looked at twice: for the ways that take no reordering, and later for the others.  So a search that is
-    bounded by reorderings never works out what lies beyond its bound.
-2.  For each state the shard keeps the fingerprint of the state before it.  That is the way back.
-3.  Every shard knows all states and steps of single servers.  What one works out, the others get with its mail.
-4.  How long a majority waits for a leader follows from the usual ways, which lead from shard to shard.  Each pass of
-    `ask`, `answer` and `jump` over the waits doubles the number of steps that are added up (pointer jumping).
+1.  A state is expanded twice: for the transitions that take no reordering, and later for the others.  So a search that
+    is bounded by reorderings never works out what lies beyond its bound.
+2.  For each state the shard keeps the fingerprint of the state before it.  That is the path back.
+3.  Every shard knows all states and steps of single servers.  What one computes, the others receive with its mail.
+4.  How long a majority waits for a leader follows from the usual transitions, which lead from shard to shard.  Each
+    pass of `ask`, `answer` and `jump` over the waits doubles the number of steps that are added up (pointer jumping).
 """
 
 from __future__ import annotations
@@ -48,30 +48,32 @@ _TABLES, _QUEUES = ("parents", "waits_ms", "usual", "asleep"), ("now", "next", "
 
 
 class Suspect(NamedTuple):
-    """A state that looks wrong, or the way from it to another one; both are fingerprints."""
+    """A suspicious state, or a suspicious transition from it to `leads_to`. Both are fingerprints."""
 
     state: int
     leads_to: int | None = None
     usual_steps: int = 0
-    """It shows only after so many more."""
+    """Number of usual steps after which the problem shows."""
 
 
 class RoundResult(NamedTuple):
     """What a shard found in one round."""
 
     mail: Mail
-    news: bytes
+    updates: bytes
     """States and steps of single servers, for all other shards."""
-    suspicions: list[Suspect]
+    suspects: list[Suspect]
     transitions: int
     settled: int
-    beyond: int
+    out_of_bounds: int
 
 
 class ShardStats(NamedTuple):
-    """How much a shard holds: states, those in each of its queues, and bytes of its process.  `headroom` is how
-    many more bytes it may take until the search can next be stopped and saved.  `seconds` is the processor time that
-    this process took since the last one."""
+    """The size of a shard: its states, the length of each queue, and the bytes of its process.
+
+    `headroom` is how many more bytes it may need before the search can next stop and save. `seconds` is the CPU time
+    since the previous stats.
+    """
 
     states: int
     now: int
@@ -85,21 +87,23 @@ class ShardStats(NamedTuple):
 class Shard:
     """Number `index` of `count`.  Each public method takes one argument, and all of it can be pickled."""
 
-    def __init__(self, ensembles: StateSpace, index: int, count: int) -> None:
-        self.ensembles, self.index, self.count = ensembles, index, count
+    def __init__(self, space: StateSpace, index: int, count: int) -> None:
+        self.space, self.index, self.count = space, index, count
         self.parents: dict[int, int] = {}
         """For each state that was seen, the one before it.  The first state is its own."""
         self.waits_ms: dict[int, int] = {}
         """How long a majority waits for a leader from a state on, if that is known and more than 0."""
         self.usual: dict[int, tuple[int | None, int]] = {}
-        """Where it is not counted yet: a state that the usual ways lead to (None: a leader), and the ms until then."""
+        """Where it is not counted yet: a state that the usual transitions lead to (None: a leader), and the ms until
+        then.
+        """
         self.asleep: dict[int, int] = {}
-        """For each state that a reordering reached, and that was not looked at yet: the events that are asleep."""
+        """For each state that a reordering reached, and that was not expanded yet: the events that are asleep."""
         self.now, self.next, self.later = StateQueue(), StateQueue(), StateQueue()
-        """States to be looked at now, one step on, and for their reorderings."""
-        self._unasked: list[int] = []
+        """States to be expanded now, one step on, and for their reorderings."""
+        self._pending: list[int] = []
         """The states of `usual` that this pass has not got to yet."""
-        self._shared = [0] * len(ensembles.steps.tables)
+        self._shared = [0] * len(space.steps.tables)
         """How many entries of each of the servers' tables the other shards have, too."""
         self._pieces: Iterator[Piece] = iter(())
         self._clock_s = time.process_time()
@@ -114,54 +118,58 @@ class Shard:
     # ---- the search ------------------------------------------------------------------------------------------------
 
     def begin(self, _: None) -> ShardStats:
-        first = self.ensembles.first().state
+        first = self.space.initial().state
         if hash(first) % self.count == self.index:
             self._reach([(hash(first), hash(first), None, first)])
-        return self.holding(None)
+        return self.stats(None)
 
-    def look(self, task: tuple[int, bool]) -> RoundResult:
-        """Looks at up to so many states of `now`: for their reorderings, or for their other ways."""
+    def expand(self, task: tuple[int, bool]) -> RoundResult:
+        """Expand up to the given number of states of `now`: for their reorderings, or for their other transitions."""
         count, reordering = task
-        ensembles, shards = self.ensembles, self.count
-        beyond = ensembles.beyond
+        space, shards = self.space, self.count
+        out_of_bounds = space.out_of_bounds
         reached: list[list[Any]] = [[] for _ in range(shards)]
-        suspicions, settled = [], 0
+        suspects, settled = [], 0
         for fingerprint, asleep, state in self.now.take(count):
             if reordering:
-                ways = ensembles.reordered(state, asleep)
+                transitions = space.reordered(state, asleep)
             else:
-                if ensembles.bounds.writes and ensembles.differ(state):
-                    suspicions.append(Suspect(fingerprint))
-                ways = self._in_order(fingerprint, state)
-                if not ways and ensembles.settled(state):
+                if space.bounds.writes and space.diverged(state):
+                    suspects.append(Suspect(fingerprint))
+                transitions = self._in_order(fingerprint, state)
+                if not transitions and space.settled(state):
                     settled += 1
-                    if steps := steps_to_failure(ensembles, state):
-                        suspicions.append(Suspect(fingerprint, None, steps))
-            for way in ways:
-                to = hash(way.state)
-                reached[to % shards].append((to, fingerprint, way.asleep if reordering else None, way.state))
-                if way.wrong:
-                    suspicions.append(Suspect(fingerprint, to))
-        transitions = sum(map(len, reached))
+                    if steps := steps_to_failure(space, state):
+                        suspects.append(Suspect(fingerprint, None, steps))
+            for transition in transitions:
+                to = hash(transition.state)
+                reached[to % shards].append(
+                    (to, fingerprint, transition.asleep if reordering else None, transition.state)
+                )
+                if transition.suspicion:
+                    suspects.append(Suspect(fingerprint, to))
+        transition_count = sum(map(len, reached))
         self._reach(reached[self.index])
         reached[self.index] = []
         mail = [marshal.dumps(packet) for packet in reached]
-        return RoundResult(mail, self._news(), suspicions, transitions, settled, ensembles.beyond - beyond)
+        return RoundResult(
+            mail, self._cache_updates(), suspects, transition_count, settled, space.out_of_bounds - out_of_bounds
+        )
 
     def _in_order(self, fingerprint: int, state: State) -> list[Transition]:
         asleep = self.asleep.pop(fingerprint, 0)
-        if self.ensembles.settled(state):
+        if self.space.settled(state):
             return []
-        ways, more = self.ensembles.in_order(state)
+        transitions, more = self.space.in_order(state)
         if more:
             self.later.append((fingerprint, asleep, state))
-        if not self.ensembles.lacks_leader(state):
-            return ways
-        if ways and ways[0].usual:
-            self.usual[fingerprint] = (hash(ways[0].state), elapsed_ms(ways[0]))
+        if not self.space.lacks_leader(state):
+            return transitions
+        if transitions and transitions[0].usual:
+            self.usual[fingerprint] = (hash(transitions[0].state), elapsed_ms(transitions[0]))
         else:  # it leads out of the bounds
-            self.usual[fingerprint] = (None, wait_for_leader(self.ensembles, state)[0])
-        return ways
+            self.usual[fingerprint] = (None, wait_for_leader(self.space, state)[0])
+        return transitions
 
     def _reach(self, reached: list[tuple[int, int, int | None, State]]) -> None:
         """Takes states, each after its fingerprint, its parent's, and what is asleep if a reordering led there."""
@@ -175,40 +183,40 @@ class Shard:
             elif asleep and fingerprint in sleeping:  # it came with as many reorderings, so either reason holds
                 sleeping[fingerprint] |= asleep
 
-    def _news(self) -> bytes:
+    def _cache_updates(self) -> bytes:
         """The entries of the servers' tables that the other shards lack, if there are any others."""
-        tables = zip(self.ensembles.steps.tables, self._shared, strict=True) if self.count > 1 else ()
+        tables = zip(self.space.steps.tables, self._shared, strict=True) if self.count > 1 else ()
         return pickle.dumps([[*islice(reversed(table.items()), len(table) - size)] for table, size in tables])
 
-    def _learn(self, news: list[list[Any]]) -> None:
-        for table, entries in zip(self.ensembles.steps.tables, news, strict=False):
+    def _merge_caches(self, updates: list[list[Any]]) -> None:
+        for table, entries in zip(self.space.steps.tables, updates, strict=False):
             table.update(entries)
-        self._shared = [len(table) for table in self.ensembles.steps.tables]
+        self._shared = [len(table) for table in self.space.steps.tables]
 
     def receive(self, delivery: tuple[Mail, list[bytes]]) -> ShardStats:
         """Takes the mail of a round, and the other shards' news."""
-        mail, news = delivery
-        for packet in news:
-            self._learn(pickle.loads(packet))
+        mail, updates = delivery
+        for packet in updates:
+            self._merge_caches(pickle.loads(packet))
         for packet in mail:
             self._reach(marshal.loads(packet))
-        return self.holding(None)
+        return self.stats(None)
 
-    def go_on_with(self, queue: str) -> ShardStats:
+    def switch_to(self, queue: str) -> ShardStats:
         """`now` is done, and the queue of this name takes its place."""
         self.now.close()
         self.now = getattr(self, queue)
         setattr(self, queue, StateQueue())
-        return self.holding(None)
+        return self.stats(None)
 
-    def holding(self, _: None) -> ShardStats:
+    def stats(self, _: None) -> ShardStats:
         before_s, self._clock_s = self._clock_s, time.process_time()
         queues = len(self.now), len(self.next), len(self.later)
         return ShardStats(len(self.parents), *queues, memory(), self._headroom(), self._clock_s - before_s)
 
     def _headroom(self) -> int:
         """A full table is copied to one of twice its size, and working out the waits fills one as large as `usual`."""
-        tables = (*(getattr(self, name) for name in _TABLES), *self.ensembles.steps.tables)
+        tables = (*(getattr(self, name) for name in _TABLES), *self.space.steps.tables)
         return ROUND_BYTES + 2 * max(map(sys.getsizeof, tables)) + sys.getsizeof(self.usual)
 
     def parent_of(self, fingerprint: int) -> int:
@@ -219,22 +227,22 @@ class Shard:
     def sample(self, _: None) -> int | None:
         """One of the next few states from which no leader comes, if there is one."""
         for fingerprint, _asleep, state in islice(chain.from_iterable(self.now.pieces()), SAMPLE):
-            if wait_for_leader(self.ensembles, state)[0] == NEVER_MS:
+            if wait_for_leader(self.space, state)[0] == NEVER_MS:
                 return fingerprint
         return None
 
     def begin_pass(self, _: None) -> int:
         """Returns the number of waits that are not known."""
-        self._unasked = [*self.usual]
-        return len(self._unasked)
+        self._pending = [*self.usual]
+        return len(self._pending)
 
     def ask(self, _: None) -> Mail:
         """Asks the owners of the states that `usual` leads to how it goes on from there, the deepest states first."""
-        asked: list[set[int]] = [set() for _ in range(self.count)]
-        for state in self._unasked[-ASKED_MAX:]:
+        queries: list[set[int]] = [set() for _ in range(self.count)]
+        for state in self._pending[-ASKED_MAX:]:
             if (to := self.usual[state][0]) is not None:
-                asked[to % self.count].add(to)
-        return [marshal.dumps([*packet]) for packet in asked]
+                queries[to % self.count].add(to)
+        return [marshal.dumps([*packet]) for packet in queries]
 
     def answer(self, mail: Mail) -> Mail:
         """For each state: where it leads, or None if its wait is known; and the time in ms."""
@@ -249,7 +257,7 @@ class Shard:
     def jump(self, mail: Mail) -> tuple[int, int]:
         """Returns the longest wait that has become known, in ms, and its state."""
         answers, usual, longest = [marshal.loads(packet) for packet in mail], self.usual, (0, 0)
-        for state in self._unasked[-ASKED_MAX:]:
+        for state in self._pending[-ASKED_MAX:]:
             to, so_far_ms = usual[state]
             further, more_ms = (None, 0) if to is None else answers[to % self.count][to]
             wait_ms = min(so_far_ms + more_ms, NEVER_MS)
@@ -260,7 +268,7 @@ class Shard:
             if wait_ms:
                 self.waits_ms[state] = wait_ms
                 longest = max(longest, (wait_ms, state))
-        del self._unasked[-ASKED_MAX:]
+        del self._pending[-ASKED_MAX:]
         return longest
 
     def give_up(self, _: None) -> int | None:
@@ -269,17 +277,17 @@ class Shard:
         self.waits_ms.update(dict.fromkeys(endless, NEVER_MS))
         return next(iter(endless), None)
 
-    # ---- to be continued -------------------------------------------------------------------------------------------
+    # ---- save and resume -------------------------------------------------------------------------------------------
 
     def next_piece(self, first: bool) -> Piece | None:
-        """All that it knows, a piece at a time; None after the last.  It keeps all of it."""
+        """Return the shard's contents a piece at a time, and None after the last. Nothing is removed."""
         if first:
             self._pieces = self._all_pieces()
         return next(self._pieces, None)
 
     def _all_pieces(self) -> Iterator[Piece]:
-        for place, table in enumerate(self.ensembles.steps.tables if self.index == 0 else ()):
-            yield from ((SHARED, [*[[]] * place, entries]) for entries in _in_pieces(table))
+        for position, table in enumerate(self.space.steps.tables if self.index == 0 else ()):
+            yield from ((SHARED, [*[[]] * position, entries]) for entries in _in_pieces(table))
         for name in _TABLES:
             yield from ((name, entries) for entries in _in_pieces(getattr(self, name)))
         for name in _QUEUES:
@@ -289,7 +297,7 @@ class Shard:
         """Takes a piece that `next_piece` returned, or its own share of one."""
         name, entries = piece
         if name == SHARED:
-            self._learn(entries)
+            self._merge_caches(entries)
         elif name in _TABLES:
             getattr(self, name).update(entries)
         else:
@@ -306,10 +314,10 @@ def _in_pieces(table: dict[Any, Any]) -> Iterator[list[Any]]:
 @cache
 def version() -> str:
     """A digest of all that states and fingerprints depend on: the core, its settings, this package, and Python."""
-    made_of = hashlib.sha256(f"{code_version()} {SETTINGS} {sys.version_info[:2]}".encode())
+    digest = hashlib.sha256(f"{code_version()} {SETTINGS} {sys.version_info[:2]}".encode())
     for source in sorted(Path(__file__).parent.glob("*.py")):
-        made_of.update(source.read_bytes())
-    return made_of.hexdigest()[:16]
+        digest.update(source.read_bytes())
+    return digest.hexdigest()[:16]
 
 
 def memory() -> int:

@@ -1,24 +1,24 @@
-"""Every state of an ensemble within bounds, and every way on from it.
+"""The states of an ensemble within bounds, and the transitions between them.
 
 The model.  A state is a tuple of plain numbers: a `LocalSteps` number for each server, the connections between them,
-and what is left of the bounds.  `ways` gives all that can happen next.  The rules:
+and what is left of the bounds.  `transitions` lists everything that can happen next.  The rules:
 
 1.  Messages on a connection arrive in order, and so does its end.  To open one (dial, accept, first message) is one
     step.  When a server dies, what it sent arrives, or a part of it.
-2.  Messages take no time.  Time passes when none is under way and no timer is due, up to the next timer that is.  What
+2.  Messages take no time.  Time passes when none is in flight and no timer is due, up to the next timer.  What
     is due at one instant happens in any order, together with the messages that come of it.
 3.  A partition holds messages up, and everything on its way arrives when it is over.  So messages are late by as much
     time as a partition lasts.  TCP and dials give up meanwhile, as in `harness.simulator.network`.
 4.  A server dies at any time, between any two effects, and starts again at any time.
-5.  Of all ways on, the first is the *usual* one.  To take another one is a *reordering*.  A fault is none, nor is its
-    end while nothing else is going on.  The search takes the states of few reorderings first.
+5.  The first transition of a state is the *usual* one.  Taking another is a *reordering*.  A fault does not count as
+    one, nor does its end while nothing else is pending.  The search visits states with few reorderings first.
 6.  Events at different servers commute.  Where two of them are both reorderings, only one order is tried: the lower
     sid first.  After a message to n3, one that was waiting for n1 is *asleep* (Godefroid's sleep sets, one step deep):
 
         s ---- to n1 ----> a ---- to n3 ----> t         tried
         s ---- to n3 ----> b - - -to n1 - - > t         left out
 
-    No state is lost, and none takes more reorderings.  The way left out takes two; the other takes at most two.  If
+    No state is lost, and none takes more reorderings.  The omitted path takes two; the other takes at most two.  If
     its second step is asleep in turn, then the same holds for a higher sid, and there is a highest.
 """
 
@@ -65,20 +65,20 @@ SETTINGS = SimulatorSettings(swarm=False)
 PORTS = (ELECTION, QUORUM)
 FIN, DEAD = -1, -3  # not -2: in Python it has the hash of -1
 """Ends of a queue: its sender has closed; or has died, and a reset may overtake what it sent."""
-UNTOLD = -3
-"""The label of an accepted connection of which the server has not heard yet."""
-DIALLING, OPEN, HALF_OPEN = range(3)
-PATIENCE = SETTINGS.tick_ms * SETTINGS.sync_limit * MS
+UNANNOUNCED = -3
+"""The label of an accepted connection that the server has not been notified of yet."""
+DIALING, OPEN, HALF_OPEN = range(3)
+USER_TIMEOUT = SETTINGS.tick_ms * SETTINGS.sync_limit * MS
 """TCP_USER_TIMEOUT on the election port."""
 
 Link = tuple[Any, ...]
-"""Port (of `PORTS`), sid and sid, label and label, DIALLING ..., queue and queue, due and due: dialler first, then
+"""Port (of `PORTS`), sid and sid, label and label, DIALING ..., queue and queue, due and due: dialer first, then
 acceptor.  A queue holds what its end has sent.  `due` is when the end gives up, in nanoseconds from now; -1: it does
 not."""
 State = tuple[tuple[int, ...], tuple[Link, ...], tuple[Any, ...]]
 """Servers, connections, and: crashes, partitions and writes left, the cut, who was established, which writes were
 acknowledged.  The cut is the set of servers on one side, as bits; 0: there is none."""
-CRASHES, PARTITIONS, WRITES, DIVIDED, OWNERS, ACKNOWLEDGED_WRITES = range(6)
+CRASHES, PARTITIONS, WRITES, PARTITION, OWNERS, ACKNOWLEDGED_WRITES = range(6)
 
 
 class ExplorationBounds(NamedTuple):
@@ -90,35 +90,38 @@ class ExplorationBounds(NamedTuple):
 
 
 class Transition(msgspec.Struct, gc=False):
-    """One way on.  `acts` are what happens to servers, in order: (sid, event, how many effects are performed, or -1 for
-    all).  Acts of sid 0 are the world's: (0, (LATER, ns)), (0, (CUT, servers)), (0, (HEAL,)); a death is
-    (sid, (DIES,), 0)."""
+    """A transition to `state`.
+
+    `actions` lists what happens, in order, as (sid, event, number of effects performed or -1 for all). Actions with sid
+    0 affect the whole ensemble: (LATER, ns), (CUT, servers) and (HEAL,). A crash is (sid, (DIES,), 0).
+    """
 
     state: State
-    acts: tuple[tuple[Any, ...], ...] = ()
-    wrong: str = ""
+    actions: tuple[tuple[Any, ...], ...] = ()
+    suspicion: str = ""
     asleep: int = 0
     """The events that need not be tried next, as the sum of their `bit`."""
     usual: bool = False
 
 
 EnabledEvent = tuple[Callable[[State, int, Any], Transition], int, Any, int, int]
-"""What can happen without a fault and before time passes: a function that makes the way, its arguments besides the
-state, the servers that take part, as bits, and the event's `bit`, or 0 if it is never asleep."""
+"""An event that can happen without a fault and before time passes: the function that builds its transition, that
+function's two arguments after the state, the servers involved as bits, and the event's `bit` (0: never asleep).
+"""
 
 ARRIVAL, ENDING, TIMEOUT = range(3)
 USUAL = -1
-"""The choice of the usual way, even if it leads out of the bounds."""
+"""The choice of the usual transition, even if it leads out of the bounds."""
 
 
 def bit(sid: int, kind: int, which: int) -> int:
-    """Names an event by the label of its connection, or the place of its timer.  No other server changes these."""
+    """Identify an event by the label of its connection, or the index of its timer. No other server changes these."""
     return 1 << 8 * (3 * which + kind) + sid if which >= 0 else 0
 
 
 def asleep_after(servers: int, due: list[EnabledEvent]) -> int:
     """Which of the events that are due are asleep after one that these servers took out of turn."""
-    return sum([event for _, _, _, theirs, event in due if theirs < servers and not theirs & servers])
+    return sum([event for _, _, _, involved, event in due if involved < servers and not involved & servers])
 
 
 class StateSpace:
@@ -127,7 +130,7 @@ class StateSpace:
     def __init__(self, bounds: ExplorationBounds, server_class: type[Server], bug: str = "") -> None:
         self.bounds = bounds
         self.bug = bug
-        """The name of the one that `server_class` has."""
+        """The name of the bug in `server_class`, if any."""
         sids = range(1, bounds.servers + 1)
         members = tuple(Member(sid, address_of(sid), 2888, 3888) for sid in sids)
         configs = {
@@ -143,39 +146,39 @@ class StateSpace:
         }
         self.steps = LocalSteps(configs, server_class)
         self.local = self.steps.states
-        self.beyond = 0
-        """Ways that were not taken since they led out of the bounds."""
+        self.out_of_bounds = 0
+        """Number of transitions that were skipped because they leave the bounds."""
         self.rounds = 2 * (bounds.epochs + bounds.crashes + bounds.partitions)
         """An election in a higher round is out of the bounds."""
         self._deaths: list[Transition] = []
         self._cuts = [2 * side for side in range(1, 1 << (bounds.servers - 1))]
 
-    def anew(self) -> StateSpace:
-        """The same, with nothing worked out yet."""
+    def fresh_copy(self) -> StateSpace:
+        """The same state space, with empty caches."""
         return StateSpace(self.bounds, self.steps.server_class, self.bug)
 
-    def first(self) -> Transition:
+    def initial(self) -> Transition:
         """All servers have started, and nothing has arrived yet."""
         bounds = self.bounds
-        servers = tuple(self.steps.newcomer(sid) for sid in range(1, bounds.servers + 1))
+        servers = tuple(self.steps.initial_state(sid) for sid in range(1, bounds.servers + 1))
         state: State = (servers, (), (bounds.crashes, bounds.partitions, bounds.writes, 0, (), 0))
-        way = Transition(state)
+        transition = Transition(state)
         for sid in range(1, bounds.servers + 1):
-            way = self._step(way, sid, (START,))
+            transition = self._step(transition, sid, (START,))
         self._deaths = []
-        return way
+        return transition
 
     def settled(self, state: State) -> bool:
-        """Nothing is left to happen: every server serves under one leader, and all that the bounds allow has been."""
+        """Whether the faults and writes are used up, nothing is pending, and all servers serve under one leader."""
         return not any(state[2][:4]) and self.agreed(state) and not self._due(state)
 
-    def differ(self, state: State) -> bool:
-        """Whether servers that serve under one leader, with nothing under way, hold different writes, or lost one."""
+    def diverged(self, state: State) -> bool:
+        """Whether servers under one leader, with no message in flight, differ in their writes or have lost one."""
         acknowledged = state[2][ACKNOWLEDGED_WRITES]
         if not self.agreed(state) or any(link[6] or link[7] for link in state[1]):
             return False
-        held = {self.local[number].holds for number in state[0]}
-        return len(held) > 1 or any(acknowledged >> value & 1 and value not in min(held) for value in range(10))
+        contents = {self.local[number].holds for number in state[0]}
+        return len(contents) > 1 or any(acknowledged >> value & 1 and value not in min(contents) for value in range(10))
 
     def agreed(self, state: State) -> bool:
         leader = self.local[state[0][0]].leader
@@ -183,60 +186,60 @@ class StateSpace:
 
     def lacks_leader(self, state: State) -> bool:
         """Whether a majority is up and can talk, and not all of it serves under one of its own (`convergence`)."""
-        return _lacks_leader(tuple([self.local[number].serves for number in state[0]]), state[2][DIVIDED])
+        return _lacks_leader(tuple([self.local[number].serves for number in state[0]]), state[2][PARTITION])
 
     # ---- what can happen next --------------------------------------------------------------------------------------
 
-    def ways(self, state: State) -> list[Transition]:
-        """All of them; the usual one comes first."""
+    def transitions(self, state: State) -> list[Transition]:
+        """All transitions from a state, the usual one first."""
         return [*self.in_order(state)[0], *self.reordered(state, 0)]
 
-    def way(self, state: State, choice: int) -> Transition:
-        """`choice` is a place in `ways`, or `USUAL`."""
-        return self.usual(state) if choice == USUAL else self.ways(state)[choice]
+    def transition(self, state: State, choice: int) -> Transition:
+        """The transition with the index `choice` in `transitions`, or the usual one for `USUAL`."""
+        return self.usual(state) if choice == USUAL else self.transitions(state)[choice]
 
     def usual(self, state: State) -> Transition:
-        """The usual way, even if it leads out of the bounds.  Some server has to be up."""
-        way = self._usual(state, self._due(state))[0]
+        """The usual transition, even if it leads out of the bounds.  Some server has to be up."""
+        transition = self._usual(state, self._due(state))[0]
         self._deaths = []
-        return way
+        return transition
 
     def _usual(self, state: State, due: list[EnabledEvent]) -> list[Transition]:
         if not due:
-            return self._later(state)
-        happen, at, what, _, _ = due[0]
-        return [happen(state, at, what)]
+            return self._advance_time(state)
+        apply, at, argument, _, _ = due[0]
+        return [apply(state, at, argument)]
 
     def in_order(self, state: State) -> tuple[list[Transition], bool]:
-        """The ways that take no reordering, the usual one first; and whether there may be others."""
+        """The transitions that take no reordering, the usual one first; and whether there may be others."""
         due = self._due(state)
-        ways = self._usual(state, due)
-        if ways:
-            ways[0].usual = True
-        ways += [*self._faults(state), *(() if due else self._recoveries(state))]
+        transitions = self._usual(state, due)
+        if transitions:
+            transitions[0].usual = True
+        transitions += [*self._faults(state), *(() if due else self._recoveries(state))]
         down = self.bounds.crashes and any(self.local[number].server is None for number in state[0])
-        return self._within(ways), len(due) > 1 or bool(due and (down or state[2][DIVIDED]))
+        return self._within_bounds(transitions), len(due) > 1 or bool(due and (down or state[2][PARTITION]))
 
     def reordered(self, state: State, asleep: int) -> list[Transition]:
-        """The ways that take a reordering, but for events that are asleep."""
-        due, ways = self._due(state), []
-        for happen, at, what, servers, event in due[1:]:
+        """The transitions that take a reordering, but for events that are asleep."""
+        due, transitions = self._due(state), []
+        for apply, at, argument, servers, event in due[1:]:
             if not event & asleep:
-                ways.append(way := happen(state, at, what))
-                if not state[2][DIVIDED]:  # across a cut, a send and a close do not commute
-                    way.asleep = asleep_after(servers, due)
-        return self._within([*ways, *(self._recoveries(state) if due else ())])
+                transitions.append(transition := apply(state, at, argument))
+                if not state[2][PARTITION]:  # across a cut, a send and a close do not commute
+                    transition.asleep = asleep_after(servers, due)
+        return self._within_bounds([*transitions, *(self._recoveries(state) if due else ())])
 
-    def _within(self, ways: list[Transition]) -> list[Transition]:
-        """These ways, and those on which a server dies in the middle of one, as far as they stay within the bounds."""
-        ways += self._deaths
+    def _within_bounds(self, transitions: list[Transition]) -> list[Transition]:
+        """These transitions and their variants with a crash midway, unless they leave the bounds."""
+        transitions += self._deaths
         self._deaths = []
-        within = [way for way in ways if self._is_within(way)]
-        self.beyond += len(ways) - len(within)
+        within = [transition for transition in transitions if self._is_within(transition)]
+        self.out_of_bounds += len(transitions) - len(within)
         return within
 
-    def _is_within(self, way: Transition) -> bool:
-        for number in way.state[0]:
+    def _is_within(self, transition: Transition) -> bool:
+        for number in transition.state[0]:
             local = self.local[number]
             if local.epoch > self.bounds.epochs or local.round > self.rounds:
                 return False
@@ -245,16 +248,16 @@ class StateSpace:
     def _due(self, state: State) -> list[EnabledEvent]:
         """In the usual order: what arrives, the servers' timers, and connections that give up."""
         servers, links, rest = state
-        cut = rest[DIVIDED]
+        cut = rest[PARTITION]
         due: list[EnabledEvent] = []
         expired: list[EnabledEvent] = []
         for at, link in enumerate(links):
-            _, _, _, _, _, status, sent, answered, dialler_due, acceptor_due = link
-            if not (dialler_due and acceptor_due):
-                expired += [(self._give_up, at, end, 0, 0) for end in (0, 1) if link[8 + end] == 0]
-            if not (sent or answered or status == DIALLING) or (cut and self._is_cut(cut, link)):
+            _, _, _, _, _, status, sent, answered, dialer_due, acceptor_due = link
+            if not (dialer_due and acceptor_due):
+                expired += [(self._time_out, at, end, 0, 0) for end in (0, 1) if link[8 + end] == 0]
+            if not (sent or answered or status == DIALING) or (cut and self._is_cut(cut, link)):
                 continue
-            if status == DIALLING:
+            if status == DIALING:
                 due.append((self._dial_arrives, at, 0, 1 << link[1] | 1 << link[2], bit(link[1], ARRIVAL, link[3])))
             for end, queue in ((1, sent), (0, answered)):
                 if not queue:
@@ -264,10 +267,14 @@ class StateSpace:
                     due.append((self._message_arrives, at, end, 1 << sid, bit(sid, ARRIVAL, label)))
                 if queue[0] < 0 or queue[-1] == DEAD:
                     due.append((self._end_arrives, at, end, 1 << sid, bit(sid, ENDING, label)))
-        for sid, number in enumerate(servers, 1):
-            if names := self.local[number].due:
-                due += [(self._timer, sid, name, 1 << sid, bit(sid, TIMEOUT, at)) for at, name in enumerate(names)]
-        return due + expired
+        return due + self._timers_due(servers) + expired
+
+    def _timers_due(self, servers: tuple[int, ...]) -> list[EnabledEvent]:
+        return [
+            (self._timer, sid, name, 1 << sid, bit(sid, TIMEOUT, at))
+            for sid, number in enumerate(servers, 1)
+            for at, name in enumerate(self.local[number].due)
+        ]
 
     def _dial_arrives(self, state: State, at: int, end: int) -> Transition:
         before, link = _without(state, at)
@@ -280,7 +287,7 @@ class StateSpace:
         link = links[at]
         queue, label = link[7 - end], link[3 + end]
         shorter = _with(link, 7 - end, queue[1:])
-        if label == UNTOLD:
+        if label == UNANNOUNCED:
             return self._accept(_without(state, at)[0], shorter, queue[0])
         return self._step(
             Transition((servers, _with(links, at, shorter), rest)), link[1 + end], (MESSAGE, label, queue[0])
@@ -289,33 +296,35 @@ class StateSpace:
     def _end_arrives(self, state: State, at: int, end: int) -> Transition:
         before, link = _without(state, at)
         label = link[3 + end]
-        return before if label == UNTOLD else self._step(before, link[1 + end], (LOST, label, "closed by the peer"))
+        return (
+            before if label == UNANNOUNCED else self._step(before, link[1 + end], (LOST, label, "closed by the peer"))
+        )
 
     def _connect(self, before: Transition, link: Link) -> Transition:
-        """The dialler hears that it is connected, and the acceptor hears its first message."""
-        opened = (*link[:4], UNTOLD, OPEN, (), (), -1, -1)
+        """Notify the dialer that it is connected, and deliver its first message to the acceptor."""
+        opened = (*link[:4], UNANNOUNCED, OPEN, (), (), -1, -1)
         servers, links, rest = before.state
-        way = self._step(Transition((servers, (*links, opened), rest)), link[1], (CONNECTED, link[3]))
-        servers, links, rest = way.state
-        for at, each in enumerate(links):
-            if each[:3] == link[:3] and each[4] == UNTOLD and each[6] and each[6][0] >= 0:
-                way = replace(way, state=(servers, links[:at] + links[at + 1 :], rest))
-                return self._accept(way, _with(each, 6, each[6][1:]), each[6][0])
-        return way
+        transition = self._step(Transition((servers, (*links, opened), rest)), link[1], (CONNECTED, link[3]))
+        servers, links, rest = transition.state
+        for at, candidate in enumerate(links):
+            if candidate[:3] == link[:3] and candidate[4] == UNANNOUNCED and candidate[6] and candidate[6][0] >= 0:
+                transition = replace(transition, state=(servers, links[:at] + links[at + 1 :], rest))
+                return self._accept(transition, _with(candidate, 6, candidate[6][1:]), candidate[6][0])
+        return transition
 
     def _accept(self, before: Transition, link: Link, message: int) -> Transition:
-        port, dialler, acceptor = link[:3]
+        port, dialer, acceptor = link[:3]
         servers, links, rest = before.state
         label = len(self.local[servers[acceptor - 1]].conns)
-        way = replace(before, state=(servers, (*links, _with(link, 4, label)), rest))
-        return self._step(way, acceptor, (ACCEPTED, dialler, PORTS[port], message))
+        transition = replace(before, state=(servers, (*links, _with(link, 4, label)), rest))
+        return self._step(transition, acceptor, (ACCEPTED, dialer, PORTS[port], message))
 
     def _timer(self, state: State, sid: int, name: str) -> Transition:
         return self._step(Transition(state), sid, (TIMER, name))
 
-    def _give_up(self, state: State, at: int, end: int) -> Transition:
+    def _time_out(self, state: State, at: int, end: int) -> Transition:
         before, link = _without(state, at)
-        if link[5] != DIALLING and link[4 - end] != GONE:
+        if link[5] != DIALING and link[4 - end] != GONE:
             changed = list(link)
             changed[3 + end], changed[5], changed[6:10] = GONE, HALF_OPEN, [(), (), -1, -1]
             changed[9 - end] = link[9 - end]
@@ -323,11 +332,11 @@ class StateSpace:
             before = Transition((servers, (*others, tuple(changed)), rest))
         return self._step(before, link[1 + end], (LOST, link[3 + end], "Connection timed out"))
 
-    def _later(self, state: State) -> list[Transition]:
-        """Time passes until something is due.  There is no such way while all servers are down."""
+    def _advance_time(self, state: State) -> list[Transition]:
+        """Let time pass until the next deadline. Time stands still while all servers are down."""
         servers, links, rest = state
         dues = [due for number in servers for due, _ in self.local[number].timers]
-        dues += [due for link in links for due in link[8:] if due > 0 and self._is_cut(rest[DIVIDED], link)]
+        dues += [due for link in links for due in link[8:] if due > 0 and self._is_cut(rest[PARTITION], link)]
         if all(self.local[number].server is None for number in servers):
             return []
         passed = min(dues, default=PAST)  # time passes for servers that wait without a deadline, too
@@ -336,7 +345,7 @@ class StateSpace:
         links = tuple(
             [
                 (*link[:8], *[due - passed if due > 0 else due for due in link[8:]])
-                if self._is_cut(rest[DIVIDED], link)
+                if self._is_cut(rest[PARTITION], link)
                 else link
                 for link in links
             ]
@@ -362,85 +371,73 @@ class StateSpace:
                 written = _with(rest, WRITES, rest[WRITES] - 1)
                 value = self.bounds.writes - written[WRITES]
                 yield self._step(Transition((servers, links, written)), local.sid, (WRITE, value))
-        if rest[PARTITIONS] and not rest[DIVIDED]:
-            left = _with(rest, PARTITIONS, rest[PARTITIONS] - 1)
+        if rest[PARTITIONS] and not rest[PARTITION]:
+            remaining = _with(rest, PARTITIONS, rest[PARTITIONS] - 1)
             for cut in self._cuts:
-                held = tuple([self._held_up(link) if self._is_cut(cut, link) else link for link in links])
-                yield Transition((servers, held, _with(left, DIVIDED, cut)), ((0, (CUT, cut), -1),))
+                links_after = tuple([self._held_up(link) if self._is_cut(cut, link) else link for link in links])
+                yield Transition((servers, links_after, _with(remaining, PARTITION, cut)), ((0, (CUT, cut), -1),))
 
     def _recoveries(self, state: State) -> Iterator[Transition]:
         servers, links, rest = state
         for number in servers:
             local = self.local[number]
-            if local.server is None and not local.wrong:
+            if local.server is None and not local.suspicion:
                 yield self._step(Transition(state), local.sid, (START,))
-        if rest[DIVIDED]:
-            healed = tuple([(*link[:8], link[8] if link[5] == DIALLING else -1, -1) for link in links])
-            yield Transition((servers, healed, _with(rest, DIVIDED, 0)), ((0, (HEAL,), -1),))
+        if rest[PARTITION]:
+            healed = tuple([(*link[:8], link[8] if link[5] == DIALING else -1, -1) for link in links])
+            yield Transition((servers, healed, _with(rest, PARTITION, 0)), ((0, (HEAL,), -1),))
 
     @staticmethod
     def _held_up(link: Link) -> Link:
         if link[0] or link[5] != OPEN:
             return link
-        return (*link[:8], *[PATIENCE if link[6 + end] and link[3 + end] != GONE else -1 for end in (0, 1)])
+        return (*link[:8], *[USER_TIMEOUT if link[6 + end] and link[3 + end] != GONE else -1 for end in (0, 1)])
 
     # ---- what a step does to the ensemble --------------------------------------------------------------------------
 
     def _step(self, before: Transition, sid: int, event: LocalEvent) -> Transition:
-        """A server is told of an event, and all of its effects are performed; `self._deaths` has the ways on which it
-        dies between two of them."""
+        """Give a server an event and perform all its effects. Add the crashes between two effects to `_deaths`."""
         step = self.steps.step(before.state[0][sid - 1], event)
         if before.state[2][CRASHES] and len(step.effects) > 1:
             for performed in range(1, len(step.effects)):
-                way = self._perform(before, sid, event, step, performed)
-                self._deaths.append(self._die(way, sid, step.dead_after[performed]))
+                transition = self._perform(before, sid, event, step, performed)
+                self._deaths.append(self._die(transition, sid, step.dead_after[performed]))
         return self._perform(before, sid, event, step, -1)
 
-    def _perform(  # noqa: PLR0912 - a branch for each effect
-        self, before: Transition, sid: int, event: LocalEvent, step: LocalStep, performed: int
-    ) -> Transition:
+    def _perform(self, before: Transition, sid: int, event: LocalEvent, step: LocalStep, performed: int) -> Transition:
         servers, links, rest = before.state
         servers = (*servers[: sid - 1], step.after, *servers[sid:])
-        acts, wrong = (*before.acts, (sid, event, performed)), before.wrong or step.wrong
+        actions, suspicion = (*before.actions, (sid, event, performed)), before.suspicion or step.suspicion
         if step.inward:
-            return Transition((servers, tuple(sorted(links)), rest), acts, wrong)
-        mine: dict[int, tuple[list[Any], int]] = {}
-        after = []
-        for link in links:
-            if link[1] == sid and link[3] >= 0:
-                mine[link[3]] = (list(link), 0)
-            elif link[2] == sid and link[4] >= 0:
-                mine[link[4]] = (list(link), 1)
-            else:
-                after.append(link)
+            return Transition((servers, tuple(sorted(links)), rest), actions, suspicion)
+        own_links, after = _split_links(links, sid)
         for effect in step.effects if performed < 0 else step.effects[:performed]:
             kind = effect[0]
             if kind == SEND:
-                self._send(*mine[effect[1]], effect[2], rest[DIVIDED])
+                self._send(*own_links[effect[1]], effect[2], rest[PARTITION])
             elif kind == CLOSE:
-                closed, end = mine.pop(effect[1])
-                if _close(closed, end, FIN):
-                    after.append(tuple(closed))
+                closed, end = own_links.pop(effect[1])
+                after += [tuple(closed)] if _close(closed, end, FIN) else []
             elif kind == DIAL:
                 _, label, peer, port, timeout = effect
-                mine[label] = ([PORTS.index(port), sid, peer, label, UNTOLD, DIALLING, (), (), timeout, -1], 0)
+                own_links[label] = ([PORTS.index(port), sid, peer, label, UNANNOUNCED, DIALING, (), (), timeout, -1], 0)
             elif kind == ESTABLISHED:
                 if any(owner[0] == effect[1] for owner in rest[OWNERS]):
-                    wrong = wrong or f"epoch {effect[1]} has a second leader: {sid}"
-                rest = (*rest[:OWNERS], tuple(sorted({*rest[OWNERS], (effect[1], sid)})), *rest[OWNERS + 1 :])
+                    suspicion = suspicion or f"epoch {effect[1]} has a second leader: {sid}"
+                rest = _with(rest, OWNERS, tuple(sorted({*rest[OWNERS], (effect[1], sid)})))
             elif kind == ACKNOWLEDGED:
-                rest = (*rest[:ACKNOWLEDGED_WRITES], rest[ACKNOWLEDGED_WRITES] | 1 << effect[1])
-        for label, (kept, end) in mine.items():
-            kept[3 + end] = step.names[label]
-            after.append(tuple(kept))
+                rest = _with(rest, ACKNOWLEDGED_WRITES, rest[ACKNOWLEDGED_WRITES] | 1 << effect[1])
+        for label, (own_link, end) in own_links.items():
+            own_link[3 + end] = step.names[label]
+            after.append(tuple(own_link))
         after.sort()
-        return Transition((servers, tuple(after), rest), acts, wrong)
+        return Transition((servers, tuple(after), rest), actions, suspicion)
 
     def _send(self, link: list[Any], end: int, message: int, cut: int) -> None:
         if link[4 - end] != GONE:
             link[6 + end] += (message,)
             if cut and not link[0] and link[8 + end] < 0 and self._is_cut(cut, tuple(link)):
-                link[8 + end] = PATIENCE
+                link[8 + end] = USER_TIMEOUT
         elif link[5] == HALF_OPEN:
             link[7 - end] = (FIN,)  # a reset
 
@@ -450,7 +447,7 @@ class StateSpace:
         after = []
         for link in links:
             end = 0 if link[1] == sid else 1
-            if sid in link[1:3] and link[3 + end] != GONE and not (end and link[5] == DIALLING):
+            if sid in link[1:3] and link[3 + end] != GONE and not (end and link[5] == DIALING):
                 closed = list(link)
                 if _close(closed, end, DEAD):
                     after.append(tuple(closed))
@@ -459,7 +456,9 @@ class StateSpace:
         after.sort()
         rest = (rest[CRASHES] - 1, *rest[1:])
         servers = (*servers[: sid - 1], dead, *servers[sid:])
-        return replace(before, state=(servers, tuple(after), rest), wrong=before.wrong or self.local[dead].wrong)
+        return replace(
+            before, state=(servers, tuple(after), rest), suspicion=before.suspicion or self.local[dead].suspicion
+        )
 
 
 @lru_cache(10_000)
@@ -473,8 +472,22 @@ def _lacks_leader(leaders: tuple[tuple[int, int] | None, ...], cut: int) -> bool
     return False
 
 
+def _split_links(links: tuple[Link, ...], sid: int) -> tuple[dict[int, tuple[list[Any], int]], list[Link]]:
+    """The server's open connections by label, each as a mutable copy and the server's end; and all other links."""
+    own_links: dict[int, tuple[list[Any], int]] = {}
+    others = []
+    for link in links:
+        if link[1] == sid and link[3] >= 0:
+            own_links[link[3]] = (list(link), 0)
+        elif link[2] == sid and link[4] >= 0:
+            own_links[link[4]] = (list(link), 1)
+        else:
+            others.append(link)
+    return own_links, others
+
+
 def _close(link: list[Any], end: int, how: int) -> bool:
-    """This end of a connection closes; False where nothing is left of it."""
+    """Close one end of a connection. Return False if nothing is left of the connection."""
     if link[5] != OPEN or link[4 - end] == GONE:
         return False
     link[3 + end], link[7 - end], link[8 + end] = GONE, (), -1

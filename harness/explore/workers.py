@@ -1,7 +1,7 @@
 """Where the shards of an exploration live: in this process, in processes of their own, or on a Dask cluster.
 
-A shard holds what no other has.  So it stays in one process for good, and if that process dies, the exploration cannot
-go on (`ShardLost`).  On a cluster it is an actor: Dask neither moves one nor makes it anew, and frees it when its
+No shard has a backup.  So it stays in one process, and if that process dies, the exploration cannot continue
+(`ShardLost`).  On a cluster it is an actor: Dask neither moves nor recreates one, and frees it when its
 client is gone.
 """
 
@@ -77,13 +77,13 @@ def _losses() -> Iterator[None]:
     except (*_CUT_OFF, CancelledError):
         raise ShardLost(_DIED) from None
     except OSError as error:  # without a number, it is Dask's connection to the worker
-        why = f"the states that wait cannot be kept in the temporary folder (TMPDIR): {error.strerror}"
-        raise ShardLost(why if error.errno else _OUT_OF_REACH) from None
+        reason = f"the states that wait cannot be written to the temporary folder (TMPDIR): {error.strerror}"
+        raise ShardLost(reason if error.errno else _OUT_OF_REACH) from None
 
 
-def in_this_process(ensembles: StateSpace, count: int = 1) -> Shards:
+def in_this_process(space: StateSpace, count: int = 1) -> Shards:
     """They take turns, so more than one is of use only to tests."""
-    shards = [Shard(ensembles.anew() if count > 1 else ensembles, index, count) for index in range(count)]
+    shards = [Shard(space.fresh_copy() if count > 1 else space, index, count) for index in range(count)]
 
     def call_of(shard: Shard) -> Call:
         return lambda name, argument: lambda: getattr(shard, name)(argument)
@@ -95,7 +95,7 @@ def in_this_process(ensembles: StateSpace, count: int = 1) -> Shards:
     return Shards([call_of(shard) for shard in shards], close, here=True)
 
 
-def in_processes(ensembles: StateSpace, count: int) -> Shards:
+def in_processes(space: StateSpace, count: int) -> Shards:
     """Raises ShardLost.
 
     Each has a socket of its own, whose end shows a death.  A pool of `concurrent.futures` would wait for ever for the
@@ -103,7 +103,7 @@ def in_processes(ensembles: StateSpace, count: int) -> Shards:
     """
     with contextlib.ExitStack() as stack:
         try:
-            calls = [_call_of_process(stack, (ensembles.anew(), index, count)) for index in range(count)]
+            calls = [_call_of_process(stack, (space.fresh_copy(), index, count)) for index in range(count)]
         except OSError as error:
             raise ShardLost(f"{count} processes cannot be started: {error.strerror}") from None
         return Shards(calls, stack.pop_all().close)
@@ -149,7 +149,7 @@ def serve() -> None:
             ours.sendall(pickle.dumps(answer))
 
 
-def on_cluster(ensembles: StateSpace, scheduler: str) -> Shards:
+def on_cluster(space: StateSpace, scheduler: str) -> Shards:
     """One shard on each worker.  Raises ClusterGone, ShardLost, and UsageError if a worker has other code."""
     client = connect(scheduler)
     with contextlib.ExitStack() as undo, _losses():
@@ -157,13 +157,13 @@ def on_cluster(ensembles: StateSpace, scheduler: str) -> Shards:
         workers = sorted(client.nthreads())
         if not workers:
             raise ShardLost("the cluster has no worker")
-        made = [
-            client.submit(Shard, ensembles.anew(), index, len(workers), actor=True, workers=[worker], pure=False)
+        futures = [
+            client.submit(Shard, space.fresh_copy(), index, len(workers), actor=True, workers=[worker], pure=False)
             for index, worker in enumerate(workers)
         ]
-        shards = Shards([_call_of_actor(future) for future in made], client.close)
-        for worker, its in zip(workers, shards.all(Shard.version, None), strict=True):
-            if its != version():
+        shards = Shards([_call_of_actor(future) for future in futures], client.close)
+        for worker, worker_version in zip(workers, shards.all(Shard.version, None), strict=True):
+            if worker_version != version():
                 raise UsageError(
                     f"the worker {worker} has another version of Onethrone or Python", remedy="Install the same there."
                 )
@@ -171,15 +171,17 @@ def on_cluster(ensembles: StateSpace, scheduler: str) -> Shards:
     return shards
 
 
-def _call_of_actor(made: Any) -> Call:
-    """`made` is the actor's future.  It shows at once that the worker died; a call would try to connect for 30 s."""
-    actor = made.result(CALL_S)
+def _call_of_actor(actor_future: Any) -> Call:
+    """`actor_future` is the actor's future.  It shows at once that the worker died; a call would try to connect for 30
+    s.
+    """
+    actor = actor_future.result(CALL_S)
 
     def wait(future: Any) -> Any:
         for slice_s in signals.slices(CALL_S):
             with contextlib.suppress(TimeoutError):
                 return future.result(slice_s)
-            if made.status != "finished":
+            if actor_future.status != "finished":
                 raise ShardLost(_OUT_OF_REACH)
         raise TimeoutError
 

@@ -1,31 +1,31 @@
-"""The messages between the servers of a run, found by repeating what each of them did.
+"""The messages between the servers of a run, reconstructed by replaying their journals.
 
     exchanged = exchange(Path("results/latest"))
     for message in exchanged.within(9_000_000_000, 9_500_000_000): ...
         ->  Message('n3', 'n1', 9012345678, 9014000120, 'LEADERINFO', 'LEADERINFO, epoch 4', ...)
 
-The model.  A journal has what a server was told; repeated through the same core it gives what the server asked for, and
-so each `Send`.  A connection is two numbers, one at either end, and no journal says which belong together.  The rules:
+The model.  A journal holds a server's inputs.  Replaying it yields the server's effects, and so each
+`Send`.   A connection is two numbers, one at either end, and no journal says which belong together.  The rules:
 
-1.  An accepted connection is the youngest dial of its peer that succeeded, was aimed at this server and port, had said
+1.  An accepted connection is the youngest dial of its peer that succeeded, was aimed at this server and port, had sent
     something by then, and whose messages begin with those that came in on it, in their order, and the other way round:
     TCP loses nothing in between.  Who the peer is, the first message says (an introduction, FOLLOWERINFO).
 2.  So the k-th message received on a connection is the k-th that was sent on it, in each direction.  What was sent
     after the last that was received never arrived: lost with the connection, or the receiver stopped too early.
-3.  Times are the run's: a server's own clock, mapped by the transitions that the history has (`server.ClockMap`).  Where
-    that puts an arrival before its sending, the arrival is moved to the sending.
+3.  Times are the run's: a server's own clock, mapped by the transitions that the history has (`server.ClockMap`).
+    Where that puts an arrival before its sending, the arrival is moved to the sending.
 
 What cannot be known:
 
 *   whether a message that never arrived had left its host.  Its bytes may have waited in a buffer; and what a server
     asked for in its last input before a crash may not have been done at all;
-*   which of two dials within a few milliseconds, with the same words, became which connection (about one message in a
+*   which of two dials within a few milliseconds, with the same content, became which connection (about one message in a
     thousand under heavy chaos, most of them introductions), also where a link held both up and delivered them together;
-*   when a message that arrived was on the wire: only when the core asked for it, and when the other core was told;
-*   between transitions, how a clock ran that a fault bent: times there may be off by as much as it was bent.  The order
-    in which one server sent and was told things is always right (`sent_line`, `received_line`);
-*   what a server said of which there is no journal (ZooKeeper's, or one that was lost), and what it was told.  Messages
-    from and to it are left out, never shown as lost.  `notes` tell of it.
+*   when a message that arrived was on the wire: only when the core asked for it, and when the other core got it;
+*   between transitions, how a skewed clock ran: times there may be off by as much as the skew.  The order in which
+    one server sent and received messages is always right (`sent_line`, `received_line`);
+*   the messages from and to a server without a journal (ZooKeeper's, or one whose journal was lost).  They are omitted,
+    never shown as lost, and `notes` mentions that.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ from onethrone.node.wire.messages import (
     Notification,
     QuorumPacket,
 )
-from onethrone.node.wire.messages import Message as Said
+from onethrone.node.wire.messages import Message as WireMessage
 
 VOTE, INTRODUCTION, SNAPSHOT = "vote", "introduction", "snapshot"
 """What a message is, where it is no packet: `Message.kind`.  A packet's kind is its name, such as "LEADERINFO"."""
@@ -61,10 +61,10 @@ JOURNALS_BYTES_MAX = 64_000_000
 """All journals of a run together.  It takes about 0.1 ms to repeat an input of 200 bytes."""
 _MAPPING_NS = 2_000_000
 """By how much a dial may seem to come after its own acceptance, clocks being mapped with errors."""
-_BENT_NS = 2_000_000_000
-"""... and if nothing else explains the acceptance, a clock being bent."""
+_SKEW_NS = 2_000_000_000
+"""... and if nothing else explains the acceptance, because a clock was skewed."""
 _DIALS_TRIED = 200
-_FOR_EVER = 1 << 62
+_FOREVER = 1 << 62
 
 
 class Refusal(NamedTuple):
@@ -100,14 +100,15 @@ class Message(NamedTuple):
 
 @dataclass
 class Exchange:
-    """All messages of a run, by the time when they were sent; and what has to be said about them."""
+    """All messages of a run, in the order of sending, with notes on what is missing."""
 
     hosts: list[str]
     """Those whose journals were read."""
     notes: list[str] = field(default_factory=list)
     rows: list[tuple[int, int, int, int, int, str, int, int]] = field(default_factory=list)
-    """sent, received or -1, sender, receiver, place in `said`, port, line of sending, line of receiving or 0."""
-    said: list[tuple[str, str, str]] = field(default_factory=list)
+    """sent, received or -1, sender, receiver, index in `descriptions`, port, line of sending, line of receiving or 0.
+    """
+    descriptions: list[tuple[str, str, str]] = field(default_factory=list)
     """Kind, text and label, each kept once."""
     refusals: list[Refusal] = field(default_factory=list)
     """Dials that failed, by time."""
@@ -116,11 +117,11 @@ class Exchange:
         return len(self.rows)
 
     def __iter__(self) -> Iterator[Message]:
-        return self.within(-_FOR_EVER, _FOR_EVER)
+        return self.within(-_FOREVER, _FOREVER)
 
     def within(self, since_ns: int, until_ns: int) -> Iterator[Message]:
         """Those that were sent, received or on their way from `since_ns` to `until_ns`, both included."""
-        for sent, received, source, target, said, port, sent_line, received_line in self.rows:
+        for sent, received, source, target, description, port, sent_line, received_line in self.rows:
             if sent > until_ns:
                 return
             if max(sent, received) >= since_ns:
@@ -129,7 +130,7 @@ class Exchange:
                     self.hosts[target],
                     sent,
                     received if received >= 0 else None,
-                    *self.said[said],
+                    *self.descriptions[description],
                     port,
                     sent_line,
                     received_line or None,
@@ -154,30 +155,30 @@ def exchange(run: Path) -> Exchange:
     history, ensemble, states, complete, _ = read_history(run)
     if history is None:
         raise UsageError("there is no history, so the messages have no times", where=str(run))
-    found = Exchange(hosts)
+    result = Exchange(hosts)
     names = {about.get("sid", -1): host for host, about in ensemble.items()}
-    said: dict[tuple[str, str, str], int] = {}
+    descriptions: dict[tuple[str, str, str], int] = {}
     ends: list[_ConnectionEnd] = []
-    knows: dict[str, int] = {}
+    known_until: dict[str, int] = {}
     for host in hosts:
-        heard = _Heard(host, names, said)
+        tracker = _ConnectionTracker(host, names, descriptions)
         replayed = replay_host(
-            run, host, [RecordedTransitions("history.jsonl", states.get(host, []), holes=not complete)], None, heard
+            run, host, [RecordedTransitions("history.jsonl", states.get(host, []), holes=not complete)], None, tracker
         )
-        heard.timed(replayed.times)
-        ends += heard.ends
-        knows[host] = _FOR_EVER
+        tracker.to_run_time(replayed.times)
+        ends += tracker.ends
+        known_until[host] = _FOREVER
         if replayed.damage or replayed.difference is not None:
-            knows[host] = replayed.times.at(heard.line, heard.now) or 0
-            told = replayed.damage or f"line {heard.line + 1} of its journal does not repeat"
-            heard.cut()
-            found.notes.append(f"{host}'s messages are known up to {knows[host] / 1e9:.3f} s: {told}")
+            known_until[host] = replayed.times.at(tracker.line, tracker.now) or 0
+            reason = replayed.damage or f"line {tracker.line + 1} of its journal does not repeat"
+            tracker.cut()
+            result.notes.append(f"{host}'s messages are known up to {known_until[host] / 1e9:.3f} s: {reason}")
     silent = [host for host in ensemble if host not in hosts]
     if silent:
-        found.notes.append(f"there is no journal of {', '.join(silent)}: messages from and to it are not known")
-    found.said = list(said)
-    _match(found, ends, knows)
-    return found
+        result.notes.append(f"there is no journal of {', '.join(silent)}: messages from and to it are not known")
+    result.descriptions = list(descriptions)
+    _match(result, ends, known_until)
+    return result
 
 
 # ---- one server's ends of its connections ----------------------------------------------------------------------------
@@ -186,37 +187,37 @@ def exchange(run: Path) -> Exchange:
 class _Column:
     """What went one way over a connection, seen from one end: when, on which line of the journal, and what."""
 
-    __slots__ = ("lines", "marks", "said", "times")
+    __slots__ = ("descriptions", "fingerprints", "lines", "times")
 
     def __init__(self) -> None:
-        self.times, self.lines, self.said, self.marks = array("q"), array("L"), array("L"), array("q")
+        self.times, self.lines, self.descriptions, self.fingerprints = array("q"), array("L"), array("L"), array("q")
 
-    def add(self, now: int, line: int, said: int, mark: int) -> None:
+    def add(self, now: int, line: int, description: int, fingerprint: int) -> None:
         self.times.append(now)
         self.lines.append(line)
-        self.said.append(said)
-        self.marks.append(mark)
+        self.descriptions.append(description)
+        self.fingerprints.append(fingerprint)
 
     def begins_with(self, other: _Column, is_cut: bool) -> bool:
         """Whether `other` may be what arrived of this, or more than that if the journal of this end is cut."""
-        both = min(len(self.marks), len(other.marks)) if is_cut else len(other.marks)
-        return self.marks[:both] == other.marks[:both]
+        both = min(len(self.fingerprints), len(other.fingerprints)) if is_cut else len(other.fingerprints)
+        return self.fingerprints[:both] == other.fingerprints[:both]
 
 
 @dataclass(slots=True)
 class _ConnectionEnd:
-    """One end of a connection, in one life of a server."""
+    """One end of a connection, in one server process."""
 
     host: str
     peer: str
-    """Whom we dialled, or who introduced himself; "" if nobody has yet."""
+    """The host that was dialed, or that introduced itself; "" if none has yet."""
     port: str
     since: int
     line: int
-    dialled: bool
+    dialed: bool
     up: bool
     known: bool = True
-    """The run times of this life are known."""
+    """Whether the run times of this process are known."""
     cut: bool = False
     """It went on after the last line that could be repeated."""
     refused: tuple[int, int, str] | None = None
@@ -225,66 +226,66 @@ class _ConnectionEnd:
     received: _Column = field(default_factory=_Column)
 
     @property
-    def first_said(self) -> int:
+    def first_sent_at(self) -> int:
         return self.sent.times[0] if self.sent.times else self.since
 
 
-class _Heard:
-    """Looks at every moment of one server, and keeps what went over its connections."""
+class _ConnectionTracker:
+    """Receives every replayed step of one server, and records the traffic of its connections."""
 
-    def __init__(self, host: str, names: dict[int, str], said: dict[tuple[str, str, str], int]) -> None:
+    def __init__(self, host: str, names: dict[int, str], descriptions: dict[tuple[str, str, str], int]) -> None:
         self.host = host
         self.ends: list[_ConnectionEnd] = []
         self.line = self.now = 0
-        self._names, self._said = names, said
-        self._here: dict[int, _ConnectionEnd] = {}
+        self._names, self._descriptions = names, descriptions
+        self._open: dict[int, _ConnectionEnd] = {}
 
-    def __call__(self, seen: ReplayedStep) -> None:
-        now = self.now = seen.entry.now
-        line = self.line = seen.line
-        if isinstance(seen.entry, Start):
-            self._here = {}
-        told = seen.entry.event if isinstance(seen.entry, JournalStep) else None
-        if isinstance(told, Accepted):
-            self._begin(told.conn, _ConnectionEnd(self.host, "", told.port, now, line, dialled=False, up=True))
-        elif isinstance(told, Connected) and told.conn in self._here:
-            self._here[told.conn].up = True
-        elif isinstance(told, Lost) and told.conn in self._here:
-            end = self._here[told.conn]
-            if end.dialled and not end.up:
-                end.refused = (now, line, told.reason)
-        elif isinstance(told, Received) and told.conn in self._here:
-            end = self._here[told.conn]
-            end.received.add(now, line, self._place(told.message), _mark(told.message))
-            end.peer = end.peer or self._names.get(_introduced(told.message), "")
-        for effect in seen.effects:
+    def __call__(self, step: ReplayedStep) -> None:
+        now = self.now = step.entry.now
+        line = self.line = step.line
+        if isinstance(step.entry, Start):
+            self._open = {}
+        event = step.entry.event if isinstance(step.entry, JournalStep) else None
+        if isinstance(event, Accepted):
+            self._begin(event.conn, _ConnectionEnd(self.host, "", event.port, now, line, dialed=False, up=True))
+        elif isinstance(event, Connected) and event.conn in self._open:
+            self._open[event.conn].up = True
+        elif isinstance(event, Lost) and event.conn in self._open:
+            end = self._open[event.conn]
+            if end.dialed and not end.up:
+                end.refused = (now, line, event.reason)
+        elif isinstance(event, Received) and event.conn in self._open:
+            end = self._open[event.conn]
+            end.received.add(now, line, self._description_index(event.message), _fingerprint(event.message))
+            end.peer = end.peer or self._names.get(_introduced(event.message), "")
+        for effect in step.effects:
             if isinstance(effect, Dial):
                 peer = self._names.get(effect.sid, "")
-                self._begin(
-                    effect.conn, _ConnectionEnd(self.host, peer, effect.port, now, line, dialled=True, up=False)
+                self._begin(effect.conn, _ConnectionEnd(self.host, peer, effect.port, now, line, dialed=True, up=False))
+            elif isinstance(effect, Send) and effect.conn in self._open:
+                self._open[effect.conn].sent.add(
+                    now, line, self._description_index(effect.message), _fingerprint(effect.message)
                 )
-            elif isinstance(effect, Send) and effect.conn in self._here:
-                self._here[effect.conn].sent.add(now, line, self._place(effect.message), _mark(effect.message))
 
     def _begin(self, conn: int, end: _ConnectionEnd) -> None:
-        self._here[conn] = end
+        self._open[conn] = end
         self.ends.append(end)
 
-    def _place(self, message: Said) -> int:
-        words_ = (_kind(message), describe.message(message), describe.label(message))
-        return self._said.setdefault(words_, len(self._said))
+    def _description_index(self, message: WireMessage) -> int:
+        description = (_kind(message), describe.message(message), describe.label(message))
+        return self._descriptions.setdefault(description, len(self._descriptions))
 
     def cut(self) -> None:
         """What follows could not be repeated."""
-        for end in self._here.values():
+        for end in self._open.values():
             end.cut = True
 
-    def timed(self, times: ClockMap) -> None:
-        """Puts run times in the place of the server's own."""
+    def to_run_time(self, times: ClockMap) -> None:
+        """Convert all times from the server's clock to run time."""
         for end in self.ends:
             since = times.at(end.line, end.since)
             if since is None:
-                end.known = False  # a life that the history never heard of
+                end.known = False  # a process that the history does not mention
                 continue
             end.since = since
             if end.refused is not None:
@@ -295,7 +296,7 @@ class _Heard:
                     column.times[k] = times.at(line, now) or 0
 
 
-def _kind(message: Said) -> str:
+def _kind(message: WireMessage) -> str:
     if isinstance(message, QuorumPacket):
         return PACKET_NAMES.get(message.type, f"packet of type {message.type}")
     return (
@@ -303,7 +304,7 @@ def _kind(message: Said) -> str:
     )
 
 
-def _mark(message: Said) -> int:
+def _fingerprint(message: WireMessage) -> int:
     """The same for what was sent and what was received; of whole numbers only, whose hashes do not vary."""
     if isinstance(message, Notification):
         return hash((0, message.state, message.leader, message.zxid, message.round, message.peer_epoch))
@@ -312,8 +313,8 @@ def _mark(message: Said) -> int:
     return hash((2, message.sid)) if isinstance(message, InitialMessage) else hash((3, message.zxid))
 
 
-def _introduced(message: Said) -> int:
-    """The sid of whoever introduces himself with it; -1: nobody."""
+def _introduced(message: WireMessage) -> int:
+    """The sid of the server that introduces itself with this message, or -1."""
     if isinstance(message, InitialMessage):
         return message.sid
     if isinstance(message, QuorumPacket) and message.type in (FOLLOWERINFO, OBSERVERINFO) and message.data:
@@ -327,8 +328,8 @@ def _introduced(message: Said) -> int:
 # ---- both ends of a connection ---------------------------------------------------------------------------------------
 
 
-def _match(found: Exchange, ends: list[_ConnectionEnd], knows: dict[str, int]) -> None:
-    place = {host: n for n, host in enumerate(found.hosts)}
+def _match(result: Exchange, ends: list[_ConnectionEnd], known_until: dict[str, int]) -> None:
+    host_index = {host: n for n, host in enumerate(result.hosts)}
     unknown = 0
 
     def pair(source: _ConnectionEnd, receiver: str, target: _ConnectionEnd | None) -> None:
@@ -336,44 +337,59 @@ def _match(found: Exchange, ends: list[_ConnectionEnd], knows: dict[str, int]) -
         nonlocal unknown
         sent, received = source.sent, target.received if target is not None else _Column()
         arrived = len(received.times)
-        if receiver not in place or not source.known or (target is not None and not target.known):
+        if receiver not in host_index or not source.known or (target is not None and not target.known):
             unknown += len(sent.times)
             return
         for k, at in enumerate(sent.times):
             if k < arrived:
                 when, line = max(at, received.times[k]), received.lines[k]
-            elif (target is not None and target.cut) or at > knows[receiver] - _BENT_NS:
+            elif (target is not None and target.cut) or at > known_until[receiver] - _SKEW_NS:
                 unknown += 1
                 continue
             else:
                 when, line = -1, 0
-            row = (at, when, place[source.host], place[receiver], sent.said[k], source.port, sent.lines[k], line)
-            found.rows.append(row)
+            row = (
+                at,
+                when,
+                host_index[source.host],
+                host_index[receiver],
+                sent.descriptions[k],
+                source.port,
+                sent.lines[k],
+                line,
+            )
+            result.rows.append(row)
 
-    dials: dict[tuple[str, str], list[_ConnectionEnd]] = {}
-    for end in sorted((end for end in ends if end.dialled), key=lambda end: end.since):
-        dials.setdefault((end.port, end.peer), []).append(end)
-    for accepted in sorted((end for end in ends if not end.dialled), key=lambda end: end.since):
-        candidates = dials.get((accepted.port, accepted.host), [])
-        dial = _dial_of(accepted, candidates)
-        if dial is not None:
-            candidates.remove(dial)
-            pair(dial, accepted.host, accepted)
-            pair(accepted, dial.host, dial)
-        else:
-            pair(accepted, accepted.peer, None)
-    for left in dials.values():
-        for dial in left:
-            pair(dial, dial.peer, None)
-    found.rows.sort(key=lambda row: (row[0], row[2], row[6]))
-    found.refusals = sorted(
+    for source, receiver, target in _directions(ends):
+        pair(source, receiver, target)
+    result.rows.sort(key=lambda row: (row[0], row[2], row[6]))
+    result.refusals = sorted(
         Refusal(end.refused[0], end.host, end.peer, end.port, end.refused[2])
         for end in ends
         if end.refused is not None and end.known and end.peer
     )
     if unknown:
-        left_out = plural(unknown, "message is", "messages are")
-        found.notes.append(f"{left_out} left out: nobody knows whether they arrived")
+        omitted = plural(unknown, "message is", "messages are")
+        result.notes.append(f"{omitted} left out: nobody knows whether they arrived")
+
+
+def _directions(ends: list[_ConnectionEnd]) -> Iterator[tuple[_ConnectionEnd, str, _ConnectionEnd | None]]:
+    """Each direction of each connection: the sending end, the receiving host, and its end if there is one."""
+    dials: dict[tuple[str, str], list[_ConnectionEnd]] = {}
+    for end in sorted((end for end in ends if end.dialed), key=lambda end: end.since):
+        dials.setdefault((end.port, end.peer), []).append(end)
+    for accepted in sorted((end for end in ends if not end.dialed), key=lambda end: end.since):
+        candidates = dials.get((accepted.port, accepted.host), [])
+        dial = _dial_of(accepted, candidates)
+        if dial is None:
+            yield accepted, accepted.peer, None
+        else:
+            candidates.remove(dial)
+            yield dial, accepted.host, accepted
+            yield accepted, dial.host, dial
+    for unmatched in dials.values():
+        for dial in unmatched:
+            yield dial, dial.peer, None
 
 
 def _dial_of(accepted: _ConnectionEnd, dials: list[_ConnectionEnd]) -> _ConnectionEnd | None:
@@ -385,14 +401,14 @@ def _dial_of(accepted: _ConnectionEnd, dials: list[_ConnectionEnd]) -> _Connecti
             not dial.up
             or dial.host == accepted.host
             or (accepted.peer and dial.host != accepted.peer)
-            or dial.first_said > accepted.since + _BENT_NS
+            or dial.first_sent_at > accepted.since + _SKEW_NS
         ):
             continue
         tried += 1
         if dial.sent.begins_with(accepted.received, dial.cut) and accepted.sent.begins_with(
             dial.received, accepted.cut
         ):
-            if dial.first_said <= accepted.since + _MAPPING_NS:
+            if dial.first_sent_at <= accepted.since + _MAPPING_NS:
                 return dial
             later = dial
         if tried == _DIALS_TRIED:

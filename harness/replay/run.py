@@ -1,9 +1,8 @@
-"""A run through the same core again: all of its servers' journals, and then the verdict.
+"""Replays a run: all its servers' journals, and then the verdict.
 
-Each server is replayed by itself (`harness.replay.server`), held against its host's `events.jsonl` and the run's
-history.  If all came out the same, the verdict is made once more from the history, with the repeated transitions in the
-place of the recorded ones: a violation is repeated exactly, or the difference is told.  Nothing is needed but the
-run's folder.
+Each server is replayed on its own (`harness.replay.server`), and compared with its host's `events.jsonl` and with the
+history.  If all of them match, the history is judged again with the replayed transitions instead of the recorded ones.
+So a violation is reproduced exactly, or the difference is reported.  Only the run's folder is needed.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ EVENTS = "events.jsonl"
 
 @dataclass
 class Replay:
-    """How a run fared."""
+    """The result of replaying a run."""
 
     run: Path
     servers: list[ServerReplay]
@@ -41,7 +40,7 @@ class Replay:
     without: dict[str, str] = field(default_factory=dict)
     """Hosts of a system that keeps no journal, which is named; the other servers are of another system."""
     verdict: Verdict | None = None
-    """Made again, from the repeated transitions; None if not all of them came out, or without a history."""
+    """The verdict on the replayed transitions; None if a server differed, or there is no history."""
     verdict_same: bool | None = None
     """Whether the recorded transitions give the same verdict, violation by violation; None if it was not made."""
 
@@ -60,34 +59,34 @@ class Replay:
     def lines(self) -> list[str]:
         """For a terminal."""
         width = max(map(len, [*(server.host for server in self.servers), *self.missing, *self.without]))
-        shown = []
+        output = []
         for server in self.servers:
             parts = ((server.inputs, "input"), (server.starts, "start"), (server.transitions, "transition"))
             counts = ", ".join(plural(*part) for part in parts)
-            word = "the same" if server.same else "DAMAGED" if server.damage else "DIFFERENT"
-            was_cut = plural(server.cut_short, "transition was", "transitions were")
-            cut = f"; {was_cut} cut short by a crash" if server.cut_short else ""
-            shown.append(f"  {server.host:<{width}}  {word}: {counts}, {plural(server.effects, 'effect')}{cut}")
-        shown += [f"  {host:<{width}}  unknown: there is no journal of it" for host in self.missing]
-        shown += [f"  {host:<{width}}  not repeated: {name} keeps no journal" for host, name in self.without.items()]
+            status = "the same" if server.same else "DAMAGED" if server.damage else "DIFFERENT"
+            cut_count = plural(server.cut_short, "transition was", "transitions were")
+            cut = f"; {cut_count} cut short by a crash" if server.cut_short else ""
+            output.append(f"  {server.host:<{width}}  {status}: {counts}, {plural(server.effects, 'effect')}{cut}")
+        output += [f"  {host:<{width}}  unknown: there is no journal of it" for host in self.missing]
+        output += [f"  {host:<{width}}  not repeated: {name} keeps no journal" for host, name in self.without.items()]
         for difference in self.differences:
-            shown += ["", *difference.lines()]
-        shown += ["", *self.damaged] if self.damaged else []
+            output += ["", *difference.lines()]
+        output += ["", *self.damaged] if self.damaged else []
         notes = [*self.notes, *(note for server in self.servers for note in server.notes)]
-        shown += ["", "Notes:", *(f"  - {note}" for note in notes)] if notes else []
-        shown += ["", self._sentence()]
+        output += ["", "Notes:", *(f"  - {note}" for note in notes)] if notes else []
+        output += ["", self._summary()]
         if self.verdict is not None:
             same = f", the same {plural(len(self.verdict.violations), 'violation')}" if self.verdict.violations else ""
             others = f" and the recorded ones of {join_names([*self.without])}" if self.without else ""
-            shown.append(f"Judged again, from the repeated transitions{others}{same}: {self.verdict.summary}")
+            output.append(f"Judged again, from the repeated transitions{others}{same}: {self.verdict.summary}")
             if self.verdict_same is False:
-                shown.append("That is NOT the verdict on the recorded transitions.")
-        return shown
+                output.append("That is NOT the verdict on the recorded transitions.")
+        return output
 
-    def _sentence(self) -> str:
+    def _summary(self) -> str:
         servers = plural(len(self.servers), "server")
         if self.differences:
-            return f"Not the same: {len(self.differences)} of {servers} answered otherwise."
+            return f"Not the same: {len(self.differences)} of {servers} behaved differently."
         if self.damaged:
             return f"Damaged: {len(self.damaged)} of {plural(len(self.servers), 'journal')} are not what was written."
         inputs, effects = sum(s.inputs for s in self.servers), sum(s.effects for s in self.servers)
@@ -172,31 +171,32 @@ States = dict[str, list[tuple[Any, Op | None]]]
 
 
 def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], States, bool, list[str]]:
-    """The history, its ensemble as the op `run` has it, the states of each host in it, whether no host's reports are
-    missing from it, and notes.  Raises UsageError."""
+    """Return the history, its ensemble, each host's states, whether it has all events, and notes. Raises UsageError."""
     if not (run / "history.jsonl").exists():
         return None, {}, {}, False, ["there is no history; times are not known, and nothing is judged"]
     history = read(run)
     ensemble: dict[str, dict[str, Any]] = {}
     states: States = {}
-    complete = some = False
+    complete = has_ops = False
     try:
         for op in history:
-            some = True
+            has_ops = True
             if op.f == "state" and isinstance(op.process, str):
                 if not isinstance(op.value, dict):
                     raise HistoryError(history.path, history.line_of(op.index), "the value of 'state' is not an object")
                 states.setdefault(op.process, []).append((op.value, op))
             elif op.f == "run":
                 ensemble = _objects(op.value, "ensemble")
-                if odd := [host for host, about in ensemble.items() if not isinstance(about.get("sid", 0), int)]:
-                    raise HistoryError(history.path, history.line_of(op.index), f"the sid of {odd[0]} is not a number")
+                if invalid := [host for host, about in ensemble.items() if not isinstance(about.get("sid", 0), int)]:
+                    raise HistoryError(
+                        history.path, history.line_of(op.index), f"the sid of {invalid[0]} is not a number"
+                    )
             elif op.f == "end":
                 streams = _objects(op.value, "streams")
                 complete = all(stream.get("sent") == stream.get("received") for stream in streams.values())
     except HistoryError as error:
         raise UsageError(str(error)) from None
-    if not some:  # nothing can be held against it, and what came out again would be called the same
+    if not has_ops:  # nothing can be held against it, and what came out again would be called the same
         raise UsageError(
             "there is no op in it",
             where=str(history.path),
@@ -207,8 +207,10 @@ def read_history(run: Path) -> tuple[History | None, dict[str, dict[str, Any]], 
 
 def _objects(value: Any, name: str) -> dict[str, dict[str, Any]]:
     """The objects in the field `name` of an op's value: what else is there is refused when the history is judged."""
-    found = value.get(name) if isinstance(value, dict) else None
-    return {key: about for key, about in found.items() if isinstance(about, dict)} if isinstance(found, dict) else {}
+    objects = value.get(name) if isinstance(value, dict) else None
+    return (
+        {key: about for key, about in objects.items() if isinstance(about, dict)} if isinstance(objects, dict) else {}
+    )
 
 
 def _events(path: Path) -> list[Any] | None:
@@ -223,14 +225,14 @@ def _events(path: Path) -> list[Any] | None:
     with file:
         for number, line in enumerate(file, 1):
             try:
-                told = json.loads(line)
-                if told["f"] == "state":
-                    states.append(dict(told["value"]))
+                event = json.loads(line)
+                if event["f"] == "state":
+                    states.append(dict(event["value"]))
             except (*JSON_ERRORS, KeyError, TypeError) as error:
                 if not line.endswith(b"\n"):
                     break  # cut by a crash
-                why = describe_json_error(error) if isinstance(error, JSON_ERRORS) else "it has no f, or no value"
-                raise UsageError(f"{path}:{number}: not an event: {why}") from None
+                reason = describe_json_error(error) if isinstance(error, JSON_ERRORS) else "it has no f, or no value"
+                raise UsageError(f"{path}:{number}: not an event: {reason}") from None
     return states
 
 
@@ -253,7 +255,7 @@ def _judge_again(replay: Replay, history: History) -> None:
 
 
 def parse_bug(name: str | None) -> str | None:
-    """The name of a core for `bug`: "none" is the correct one.  Raises UsageError."""
+    """Check the value of `--bug`, and turn "none" into "". Raises UsageError."""
     if name is not None:
         check_bug(name, "none")
     return "" if name == "none" else name

@@ -1,18 +1,17 @@
-"""One server's journal through the same core again.
+"""Replays one server's journal through the protocol core.
 
-The model.  A journal holds all that a server was told, in order, with a digest of what it answered.  It is fed to a
-fresh core, start by start and input by input.  Two things must come out again:
+The model.  A journal holds all inputs of a server, in order, each with a digest of the resulting effects.  The inputs
+are fed to a fresh core, which must reproduce two things:
 
-*   the *effects* of each input, by their digest: every message, timer and write, to the byte;
-*   the *transitions*: the reports among these effects, one by one, as the host's `events.jsonl` and the run's history
-    have them.
+*   the *effects* of each input, by their digest: every message, timer and write, byte for byte;
+*   the *transitions*: the state reports among these effects, as the host's `events.jsonl` and the history have them.
 
 The rules:
 
-1.  A server's replay ends at its first difference: after it, its state is not what it was.
-2.  The effects of an input that a crash followed may have been cut short anywhere, so transitions of a server's last
-    input before a start (or before the end) may be missing from the records.  Nothing else may.
-3.  A journal that was changed by one byte is an error that names the file and the line, not a difference.
+1.  A server's replay stops at the first difference, because its state has diverged from then on.
+2.  A crash may cut the effects of an input short.  So the transitions of a process's last input may be missing from the
+    records, but no others.
+3.  A journal that was modified is an error that names the file and the line, not a difference.
 """
 
 from __future__ import annotations
@@ -51,13 +50,13 @@ WRONG_TYPE = (
     ValueError,
     ArithmeticError,
 )
-"""What comes of a line with a right CRC that another program wrote."""
+"""The errors that a line with a valid CRC can cause if another program wrote it."""
 WRONG_FIELD = "whole, but a field of it is not of the kind that belongs there"
 
 
 @dataclass
 class Difference:
-    """The first thing that did not come out again, in words."""
+    """The first point at which the replay differs from the recording."""
 
     host: str
     line: int
@@ -69,47 +68,47 @@ class Difference:
 
     def lines(self) -> list[str]:
         when = "" if self.time_s is None else f" ({self.time_s:.3f} s)"
-        shown = [f"{self.host}: {self.what}, at {self.host}/{JOURNAL}:{self.line}{when}", f"  input:    {self.input}"]
-        for name, told in (("recorded", self.recorded), ("repeated", self.repeated)):
-            first, *rest = told or ["nothing"]
-            shown += [f"  {name}: {first}", *(f"            {line}" for line in rest)]
-        return shown
+        lines = [f"{self.host}: {self.what}, at {self.host}/{JOURNAL}:{self.line}{when}", f"  input:    {self.input}"]
+        for name, descriptions in (("recorded", self.recorded), ("repeated", self.repeated)):
+            first, *rest = descriptions or ["nothing"]
+            lines += [f"  {name}: {first}", *(f"            {line}" for line in rest)]
+        return lines
 
 
 class ClockMap:
     """Maps a server's own clock to run time, by the transitions whose run time the history has.
 
-    A clock that a fault bent in the middle of a life is followed from transition to transition.
+    It interpolates between transitions, and so follows a clock that a fault has skewed.
     """
 
     def __init__(self) -> None:
-        self._lives: list[tuple[int, list[tuple[int, int]]]] = []
+        self._processes: list[tuple[int, list[tuple[int, int]]]] = []
 
     def begin(self, line: int) -> None:
         """A server process began at `line` of the journal."""
-        self._lives.append((line, []))
+        self._processes.append((line, []))
 
     def add(self, now: int, time: int) -> None:
-        if self._lives:
-            self._lives[-1][1].append((now, time))
+        if self._processes:
+            self._processes[-1][1].append((now, time))
 
     def at(self, line: int, now: int) -> int | None:
         """The run time (ns) of the entry at `line`, whose server's clock showed `now`; None: the history is silent."""
-        life = bisect_right(self._lives, line, key=lambda life: life[0]) - 1
-        points = self._lives[life][1] if life >= 0 else []
+        process = bisect_right(self._processes, line, key=lambda process: process[0]) - 1
+        points = self._processes[process][1] if process >= 0 else []
         if not points:
             return None
         after = bisect_right(points, now, key=lambda point: point[0])
         if 0 < after < len(points):
             (now_a, time_a), (now_b, time_b) = points[after - 1], points[after]
             return time_a + (now - now_a) * (time_b - time_a) // max(1, now_b - now_a)
-        near_now, near_time = points[max(0, after - 1)]
-        return near_time + now - near_now
+        nearest_now, nearest_time = points[max(0, after - 1)]
+        return nearest_time + now - nearest_now
 
 
 @dataclass
 class ServerReplay:
-    """How one server's journal fared."""
+    """The result of replaying one server's journal."""
 
     host: str
     inputs: int = 0
@@ -117,7 +116,7 @@ class ServerReplay:
     effects: int = 0
     transitions: int = 0
     cut_short: int = 0
-    """Transitions of inputs that a crash followed, and of which no record is: their effects were never let go."""
+    """Number of transitions that were never recorded because a crash followed their input."""
     difference: Difference | None = None
     damage: str = ""
     """Why the journal cannot be read on, with file and line."""
@@ -125,7 +124,7 @@ class ServerReplay:
     codes: set[str] = field(default_factory=set)
     """Digests of the programs that wrote it."""
     repeated: dict[int, Any] = field(default_factory=dict)
-    """By the index of a `state` op of the history: the value that came out again."""
+    """The replayed value of each `state` op, by its index in the history."""
     times: ClockMap = field(default_factory=ClockMap)
 
     @property
@@ -134,11 +133,11 @@ class ServerReplay:
 
 
 class _Entries(Iterator[Entry]):
-    """The entries of a journal, with the line of the one that was given last, and whether a life ends with it."""
+    """Iterates over a journal, and tracks the current line and whether it is the last of its process."""
 
     def __init__(self, path: Path, note: Callable[[str], None]) -> None:
         self._path = path
-        self._read = self._entries(note)
+        self._iterator = self._entries(note)
         self._next: Entry | None = None
         self._error: JournalError | None = None
         self.line = 0
@@ -158,7 +157,7 @@ class _Entries(Iterator[Entry]):
 
     def _advance(self) -> None:
         try:
-            self._next = next(self._read, None)
+            self._next = next(self._iterator, None)
         except JournalError as error:
             self._next, self._error = None, error
         except OSError as error:
@@ -179,12 +178,12 @@ class _Entries(Iterator[Entry]):
         return entry
 
     @property
-    def ends_a_life(self) -> bool:
+    def is_last_of_process(self) -> bool:
         return isinstance(self._next, Start) or self._next is None
 
 
 class RecordedTransitions:
-    """The transitions that a file recorded of one server: they must come out again, in their order."""
+    """The transitions of one server in one file. The replay must reproduce them in order."""
 
     def __init__(self, name: str, states: list[tuple[Any, Op | None]], *, holes: bool = False) -> None:
         self.name = name
@@ -193,13 +192,13 @@ class RecordedTransitions:
         self._at = 0
 
     def comparable(self, value: dict[str, Any]) -> dict[str, Any]:
-        """What of a transition can be held against the next one here: version 0.1 recorded no `granted`."""
+        """The fields of a transition that the next record can confirm: version 0.1 had no `granted`."""
         if isinstance(self.next, dict) and "granted" not in self.next:
-            return {name: said for name, said in value.items() if name != "granted"}
+            return {name: item for name, item in value.items() if name != "granted"}
         return value
 
     def take(self, value: Any, *, may_be_missing: bool) -> tuple[bool, Op | None]:
-        """Whether `value` may come out now, and the op that recorded it."""
+        """Consume the next record if it matches. Return whether `value` is acceptable, and its op."""
         if self._at < len(self._states) and self._states[self._at][0] == value:
             self._at += 1
             return True, self._states[self._at - 1][1]
@@ -216,14 +215,14 @@ class RecordedTransitions:
 
 @dataclass
 class ReplayedStep:
-    """One input of a server, repeated: the server is as it was after it."""
+    """One replayed input. `server` is in the state after it."""
 
     line: int
     entry: Entry
     effects: list[Effect]
     server: Server
     names: describe.PeerNames
-    ends_a_life: bool
+    is_last_of_process: bool
 
 
 def replay_steps(
@@ -240,14 +239,14 @@ def replay_steps(
     """
     entries = _Entries(path, note)
 
-    def told() -> Iterator[Entry]:
+    def entries_to_replay() -> Iterator[Entry]:
         for entry in entries:
             if until(entries.line, entry):
                 return
             yield entry._replace(bug=bug) if bug is not None and isinstance(entry, Start) else entry
 
-    begun: list[Server] = []
-    repeated = journal.replay(told(), begun.append)
+    servers: list[Server] = []
+    repeated = journal.replay(entries_to_replay(), servers.append)
     names: describe.PeerNames | None = None
     while True:
         try:
@@ -257,9 +256,9 @@ def replay_steps(
         except JournalError as error:
             raise error if error.where else JournalError(str(error), f"{path}:{entries.line}") from None
         if isinstance(entry, Start) or names is None:
-            names = describe.PeerNames(begun[-1])
+            names = describe.PeerNames(servers[-1])
         names.refresh()
-        yield ReplayedStep(entries.line, entry, effects, begun[-1], names, entries.ends_a_life)
+        yield ReplayedStep(entries.line, entry, effects, servers[-1], names, entries.is_last_of_process)
 
 
 def replay_host(
@@ -267,58 +266,54 @@ def replay_host(
     host: str,
     records: list[RecordedTransitions],
     bug: str | None = None,
-    look: Callable[[ReplayedStep], None] = lambda seen: None,
+    on_step: Callable[[ReplayedStep], None] = lambda step: None,
 ) -> ServerReplay:
-    """One server's journal, held against the records.  `look` is shown every moment that came out the same."""
+    """Replay one server's journal and compare it with the records. `on_step` receives every step that matches."""
     result = ServerReplay(host)
     path = folder / host / JOURNAL
-    seen: ReplayedStep | None = None
-    walk = replay_steps(path, bug, note=result.notes.append)
-    while True:
-        try:
-            seen = next(walk)
-        except StopIteration:
-            break
-        except JournalError as error:
-            result.damage = str(error)
-            return result
-        except UsageError:
-            raise
-        except Exception as error:  # noqa: BLE001 - the core itself fails on an input on which it did not fail before
-            line = seen.line + 1 if seen else 1
-            result.difference = Difference(
-                host, line, None, "of this line", "the core fails", [], [f"{type(error).__name__}: {error}"]
-            )
-            return result
-        result.inputs += 1
-        result.effects += len(seen.effects)
-        if isinstance(seen.entry, Start):
-            result.starts += 1
-            result.codes.add(seen.entry.code)
-            result.times.begin(seen.line)
-        try:
-            result.difference = _effects_differ(path, seen, result) or _transitions_differ(seen, records, result)
-            if result.difference is None:
-                look(seen)
-        except WRONG_TYPE:
-            result.damage = f"{path}:{seen.line}: {WRONG_FIELD}"
-        if not result.same:
-            return result
-    if result.inputs == 0:
-        empty = path.stat().st_size == 0
-        result.damage = f"{path}: " + (
-            "the journal is empty; fetch it again, or take it away" if empty else "there is no whole line in it"
-        )
-        return result  # the records have transitions, and there is no input that they could be missing after
-    assert seen is not None  # there were inputs
+    step: ReplayedStep | None = None
     try:
-        result.difference = _left_over(seen, records, result)
+        for step in _steps_until_failure(path, bug, result):
+            result.inputs += 1
+            result.effects += len(step.effects)
+            if isinstance(step.entry, Start):
+                result.starts += 1
+                result.codes.add(step.entry.code)
+                result.times.begin(step.line)
+            result.difference = _effects_differ(path, step, result) or _transitions_differ(step, records, result)
+            if result.difference is not None:
+                return result
+            on_step(step)
+        if step is not None and result.same:
+            result.difference = _missing_transition(step, records, result)
     except WRONG_TYPE:
-        result.damage = f"{path}:{seen.line}: {WRONG_FIELD}"
+        result.damage = f"{path}:{step.line if step else 1}: {WRONG_FIELD}"
+    if step is None and result.same:
+        empty = path.stat().st_size == 0
+        problem = "the journal is empty; fetch it again, or remove it" if empty else "there is no whole line in it"
+        result.damage = f"{path}: {problem}"
     return result
 
 
-def _left_over(last: ReplayedStep, records: list[RecordedTransitions], result: ServerReplay) -> Difference | None:
+def _steps_until_failure(path: Path, bug: str | None, result: ServerReplay) -> Iterator[ReplayedStep]:
+    """The steps of a journal. If it is damaged or the core raises, record that in `result` and stop."""
+    line = 0
+    try:
+        for step in replay_steps(path, bug, note=result.notes.append):
+            line = step.line
+            yield step
+    except JournalError as error:
+        result.damage = str(error)
+    except UsageError:
+        raise
+    except Exception as error:  # noqa: BLE001 - the core fails on an input that it handled in the run
+        failure = f"{type(error).__name__}: {error}"
+        result.difference = Difference(result.host, line + 1, None, "of this line", "the core fails", [], [failure])
+
+
+def _missing_transition(
+    last: ReplayedStep, records: list[RecordedTransitions], result: ServerReplay
+) -> Difference | None:
     for record in records:
         if record.next is not None:
             what = f"a transition of {record.name} never came out"
@@ -334,21 +329,21 @@ def _recorded_transition(value: Any) -> str:
         return "one with a field that is not of the kind that belongs there"
 
 
-def _effects_differ(path: Path, seen: ReplayedStep, result: ServerReplay) -> Difference | None:
-    if digest(seen.effects) == seen.entry.effects:
+def _effects_differ(path: Path, step: ReplayedStep, result: ServerReplay) -> Difference | None:
+    if digest(step.effects) == step.entry.effects:
         return None
-    recorded = _recorded_effects(path, seen)
-    repeated = [describe.effect(effect, seen.names, seen.entry.now) for effect in seen.effects]
-    return _difference(seen, result, "the effects differ", recorded, repeated)
+    recorded = _recorded_effects(path, step)
+    repeated = [describe.effect(effect, step.names, step.entry.now) for effect in step.effects]
+    return _difference(step, result, "the effects differ", recorded, repeated)
 
 
 def _recorded_effects(path: Path, differs: ReplayedStep) -> list[str]:
-    """What the recorded core answered.  A journal has but its digest; the core itself, if it is at hand, the words."""
+    """Describe the recorded effects. The journal has only their digest, so the original core must be rerun."""
     try:
-        for seen in replay_steps(path):
-            if seen.line == differs.line:
-                if digest(seen.effects) == seen.entry.effects:
-                    return [describe.effect(effect, seen.names, seen.entry.now) for effect in seen.effects]
+        for step in replay_steps(path):
+            if step.line == differs.line:
+                if digest(step.effects) == step.entry.effects:
+                    return [describe.effect(effect, step.names, step.entry.now) for effect in step.effects]
                 break
     except Exception:  # noqa: BLE001 - another version of the core, on inputs that were not made for it
         pass
@@ -356,48 +351,48 @@ def _recorded_effects(path: Path, differs: ReplayedStep) -> list[str]:
 
 
 def _transitions_differ(
-    seen: ReplayedStep, records: list[RecordedTransitions], result: ServerReplay
+    step: ReplayedStep, records: list[RecordedTransitions], result: ServerReplay
 ) -> Difference | None:
-    for effect in seen.effects:
+    for effect in step.effects:
         if not isinstance(effect, Report):
             continue
-        whole = json.loads(json.dumps(effect.op_value))
+        transition = json.loads(json.dumps(effect.op_value))
         result.transitions += 1
         missing = False
         for record in records:
-            value, expected = record.comparable(whole), record.next
-            fits, op = record.take(value, may_be_missing=seen.ends_a_life)
-            if not fits:
+            value, expected = record.comparable(transition), record.next
+            matches, op = record.take(value, may_be_missing=step.is_last_of_process)
+            if not matches:
                 recorded = [
                     f"{record.name}: " + ("nothing more" if expected is None else _recorded_transition(expected))
                 ]
-                return _difference(seen, result, "a transition differs", recorded, [describe.transition(value)])
+                return _difference(step, result, "a transition differs", recorded, [describe.transition(value)])
             if op is not None:
                 result.repeated[op.index] = value
-                result.times.add(seen.entry.now, op.time)
-            elif seen.ends_a_life and expected != value:
+                result.times.add(step.entry.now, op.time)
+            elif step.is_last_of_process and expected != value:
                 missing = True
         result.cut_short += missing
     return None
 
 
 def _difference(
-    seen: ReplayedStep, result: ServerReplay, what: str, recorded: list[str], repeated: list[str]
+    step: ReplayedStep, result: ServerReplay, what: str, recorded: list[str], repeated: list[str]
 ) -> Difference:
-    time = result.times.at(seen.line, seen.entry.now)
+    time = result.times.at(step.line, step.entry.now)
     return Difference(
         result.host,
-        seen.line,
+        step.line,
         None if time is None else round(time / 1e9, 3),
-        describe_input(seen),
+        describe_input(step),
         what,
         recorded,
         repeated,
     )
 
 
-def describe_input(seen: ReplayedStep) -> str:
-    if isinstance(seen.entry, JournalStep):
-        return describe.event(seen.entry.event, seen.names)
-    bug = f" with the bug {seen.entry.bug}" if seen.entry.bug else ""
+def describe_input(step: ReplayedStep) -> str:
+    if isinstance(step.entry, JournalStep):
+        return describe.event(step.entry.event, step.names)
+    bug = f" with the bug {step.entry.bug}" if step.entry.bug else ""
     return f"the server starts{bug}"

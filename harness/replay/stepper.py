@@ -1,11 +1,11 @@
-"""A walk through one server's inputs, so that a person can watch a bug happen.
+"""Steps through one server's inputs, so that you can watch a bug happen.
 
-At each input stands what the server was told, what it asked for, and what changed in its state; at a start, and at the
-end, the whole state.  On a terminal the walk waits after each input:
+Each step shows the input, the effects, and the changes of state.  A start and the end show the full state.  On a
+terminal, it waits for a key after each input:
 
-    Enter   the next input                  t       on to the next transition
-    w       the whole state                 c       on to the end
-    q       leave
+    Enter   next input             t   continue to the next transition
+    s       show the full state    c   continue to the end
+    q       quit
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ Ask = Callable[[str], str]
 
 
 class Position:
-    """A place in a journal: a run time ("12.5", "12.5s" or "1m"), or a line ("line:812")."""
+    """A position in a journal: a run time ("12.5", "12.5s" or "1m"), or a line ("line:812")."""
 
     def __init__(self, text: str, option: str) -> None:
         self.text = text
@@ -46,13 +46,13 @@ class Position:
             raise UsageError(f"{option} {text!r}: a journal's first line is line:1; give that or a later one")
 
     def is_before(self, line: int, time: int | None) -> bool:
-        """Whether the place lies before the input at `line`, whose run time is `time`."""
+        """Whether this position lies before the input at `line`, whose run time is `time`."""
         if self.line is not None:
             return self.line < line
         return time is not None and self.ns < time
 
-    def is_before_bound(self, other: Position) -> bool:
-        """Whether this place lies before the other one; a line and a time cannot be compared without the journal."""
+    def precedes(self, other: Position) -> bool:
+        """Whether this position lies before the other. False if one is a line and the other a time."""
         if self.line is not None and other.line is not None:
             return self.line < other.line
         return self.line is None and other.line is None and self.ns < other.ns
@@ -64,73 +64,93 @@ def step_through(
     *,
     since: Position | None,
     until: Position | None,
-    step: bool,
-    whole: bool,
+    verbose: bool,
+    full_state: bool,
     bug: str | None,
-    say: Callable[[str], None],
+    write: Callable[[str], None],
     ask: Ask | None,
 ) -> bool:
-    """Says the walk, line by line; whether all effects came out as recorded.  `ask` is None where nobody can answer.
+    """Replay one server up to `until`, and write its state there.
 
-    Without `step` only the state at its end is said.  Raises UsageError for a damaged journal.
+    Args:
+        run: The run's folder.
+        host: The server to replay.
+        since: Where to start showing steps. Default: at the first input.
+        until: Where to stop. Default: at the last input.
+        verbose: Whether to show each step, or only the final state.
+        full_state: Whether each step shows the full state, or only the changes.
+        bug: The planted bug to replay with ("" for none). Default: the run's.
+        write: Receives each line of output.
+        ask: Prompts the user after a step; None if there is no terminal.
+
+    Returns:
+        Whether all effects matched the recording.
+
+    Raises:
+        UsageError: The journal is damaged, or the positions cannot be used.
     """
-    if since is not None and until is not None and until.is_before_bound(since):
-        raise UsageError(f"--from {since.text} comes after --until {until.text}, so no input lies between them")
-    replayed = replay_run(run, host).servers[0]
-    if replayed.damage and not replayed.inputs:
-        raise UsageError(replayed.damage)  # there is nothing to walk through
-    times = replayed.times
-    if any(bound is not None and bound.line is None for bound in (since, until)) and times.at(1, 0) is None:
-        raise UsageError(f"{run}: no run time is known of {host}'s inputs", remedy="Give lines, such as line:812.")
+    times = _clock_map(run, host, since, until)
+    path, current_line = run / host / JOURNAL, 0
 
-    reached = 0
-
-    def past(line: int, entry: Entry) -> bool:
-        nonlocal reached
-        reached = line
+    def is_past_end(line: int, entry: Entry) -> bool:
+        nonlocal current_line
+        current_line = line
         return until is not None and until.is_before(line, times.at(line, entry.now))
 
-    person = _Person(ask, say) if ask is not None else None
-    origin_ns = 0
+    prompt = _Prompt(ask, write) if ask is not None else None
+    origin_ns, same = 0, True
     before: dict[str, str] = {}
-    last: ReplayedStep | None = None
-    same = True
+    step: ReplayedStep | None = None
     try:
-        for seen in replay_steps(run / host / JOURNAL, bug, until=past):
-            same = same and digest(seen.effects) == seen.entry.effects
-            begins = isinstance(seen.entry, Start)
-            if begins:
-                origin_ns, before = seen.entry.now, {}
-            last = seen
-            if not step or (since is not None and not _reached(since, seen, times)):
-                continue
-            state = describe.state(seen.server, origin_ns)
-            for line in _told(seen, times, before, state, whole or not before):
-                say(line)
-            before = state
-            if person is not None and not person.goes_on(seen, state):
-                return same
-        final = describe.state(last.server, origin_ns) if last is not None else {}
+        for step in replay_steps(path, bug, until=is_past_end):
+            same = same and digest(step.effects) == step.entry.effects
+            if isinstance(step.entry, Start):
+                origin_ns, before = step.entry.now, {}
+            if verbose and (since is None or _has_reached(since, step, times)):
+                state = describe.state(step.server, origin_ns)
+                for line in _describe_step(step, times, before, state, full_state or not before):
+                    write(line)
+                before = state
+                if prompt is not None and not prompt.wait(step, state):
+                    return same
+        ending = _describe_end(host, step, times, origin_ns, until)
     except JournalError as error:
         raise UsageError(str(error)) from None
     except WRONG_TYPE:
         raise UsageError(
-            f"{run / host / JOURNAL}:{reached}: the core cannot take this input",
-            remedy=f"The journal may be damaged, or of another version. Stop before it: --until line:{reached - 1}",
+            f"{path}:{current_line}: the core cannot take this input",
+            remedy="The journal may be damaged, or of another version. "
+            f"Stop before it: --until line:{current_line - 1}",
         ) from None
-    if last is None:
-        say(f"{host}: no input lies before {until.text if until else 'the end'}")
-        return same
-    say("")
-    say(f"{host} after line {last.line}{_clock(times.at(last.line, last.entry.now))}, its whole state:")
-    for name, value in final.items():
-        say(f"  {name}: {value}")
+    write("\n".join(ending))
     return same
 
 
-def _reached(since: Position, seen: ReplayedStep, times: ClockMap) -> bool:
-    return not (since.line is not None and seen.line < since.line) and not (
-        since.line is None and (times.at(seen.line, seen.entry.now) or 0) < since.ns
+def _clock_map(run: Path, host: str, since: Position | None, until: Position | None) -> ClockMap:
+    """Map the server's clock to run time. Raises UsageError if the positions cannot be found in its journal."""
+    if since is not None and until is not None and until.precedes(since):
+        raise UsageError(f"--from {since.text} comes after --until {until.text}, so no input lies between them")
+    replayed = replay_run(run, host).servers[0]
+    if replayed.damage and not replayed.inputs:
+        raise UsageError(replayed.damage)
+    uses_times = any(position is not None and position.line is None for position in (since, until))
+    if uses_times and replayed.times.at(1, 0) is None:
+        raise UsageError(f"{run}: no run time is known of {host}'s inputs", remedy="Give lines, such as line:812.")
+    return replayed.times
+
+
+def _describe_end(
+    host: str, last: ReplayedStep | None, times: ClockMap, origin_ns: int, until: Position | None
+) -> list[str]:
+    if last is None:
+        return [f"{host}: no input lies before {until.text if until else 'the end'}"]
+    heading = f"{host} after line {last.line}{_clock(times.at(last.line, last.entry.now))}, its full state:"
+    return ["", heading, *(f"  {name}: {value}" for name, value in describe.state(last.server, origin_ns).items())]
+
+
+def _has_reached(since: Position, step: ReplayedStep, times: ClockMap) -> bool:
+    return not (since.line is not None and step.line < since.line) and not (
+        since.line is None and (times.at(step.line, step.entry.now) or 0) < since.ns
     )
 
 
@@ -138,34 +158,36 @@ def _clock(time: int | None) -> str:
     return "" if time is None else f", {time / 1e9:.3f} s"
 
 
-def _told(seen: ReplayedStep, times: ClockMap, before: dict[str, str], state: dict[str, str], whole: bool) -> list[str]:
+def _describe_step(
+    step: ReplayedStep, times: ClockMap, before: dict[str, str], state: dict[str, str], full_state: bool
+) -> list[str]:
     """An input, what the core asked for, and its state or what changed in it."""
-    lines = ["", f"line {seen.line}{_clock(times.at(seen.line, seen.entry.now))}  {describe_input(seen)}"]
-    lines += [f"    => {describe.effect(effect, seen.names, seen.entry.now)}" for effect in seen.effects]
-    if digest(seen.effects) != seen.entry.effects:
+    lines = ["", f"line {step.line}{_clock(times.at(step.line, step.entry.now))}  {describe_input(step)}"]
+    lines += [f"    => {describe.effect(effect, step.names, step.entry.now)}" for effect in step.effects]
+    if digest(step.effects) != step.entry.effects:
         lines.append("    !! these effects are not the recorded ones")
-    if whole:
+    if full_state:
         return lines + [f"       {name}: {value}" for name, value in state.items()]
     return lines + [f"       {change}" for change in describe.changes(before, state)]
 
 
-class _Person:
-    """Who walks along, on a terminal; answers decide where the walk waits next."""
+class _Prompt:
+    """Asks the user on a terminal where to pause next."""
 
-    def __init__(self, ask: Ask, say: Callable[[str], None]) -> None:
+    def __init__(self, ask: Ask, write: Callable[[str], None]) -> None:
         self._ask = ask
-        self._say = say
+        self._write = write
         self._waits_for = "Enter"
 
-    def goes_on(self, seen: ReplayedStep, state: dict[str, str]) -> bool:
-        """Waits after the input, if it is one to wait at; False to leave."""
-        transition = any(isinstance(effect, Report) for effect in seen.effects)
+    def wait(self, step: ReplayedStep, state: dict[str, str]) -> bool:
+        """Pause after this input if the user asked for that. Return False to quit."""
+        transition = any(isinstance(effect, Report) for effect in step.effects)
         if self._waits_for == "c" or (self._waits_for == "t" and not transition):
             return True
         while True:
-            answer = self._ask("[Enter, w, t, c, q] ").strip().lower()
-            if answer != "w":
+            answer = self._ask("[Enter, s, t, c, q] ").strip().lower()
+            if answer != "s":
                 self._waits_for = answer
                 return answer != "q"
             for name, value in state.items():
-                self._say(f"       {name}: {value}")
+                self._write(f"       {name}: {value}")

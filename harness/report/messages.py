@@ -123,7 +123,7 @@ def _chosen(found: Exchange, violations: list[Span]) -> list[int]:
         else:
             windows.append([since - AROUND_NS, until + AROUND_NS])
     ranks: tuple[list[int], ...] = ([], [], [])
-    routine = {place for place, (kind, _, _) in enumerate(found.said) if kind in ROUTINE}
+    routine = {place for place, (kind, _, _) in enumerate(found.descriptions) if kind in ROUTINE}
     window = 0
     for place, row in enumerate(found.rows):
         while window < len(windows) and windows[window][1] < row[0]:
@@ -144,7 +144,7 @@ def columns(found: Exchange, hosts: list[str], chosen: list[int]) -> dict[str, A
     room = Strings(_SAID_BYTES_MAX)
     for row in rows:
         if row[4] not in places:
-            kind, text, label = found.said[row[4]]
+            kind, text, label = found.descriptions[row[4]]
             text = text if room.add(text) >= 0 else label
             places[row[4]] = len(said)
             said.append([kind, visible(text), visible(label)])

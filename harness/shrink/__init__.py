@@ -1,14 +1,17 @@
-"""Shrinking: the smallest schedule that still breaks the same promise, in the simulator.
+"""Shrinking: a search in the simulator for the smallest schedule that still breaks the same promise.
 
-shrunk = shrink(Path("results/latest"), Path("small"), say=print)
-shrunk.faults, shrunk.story, shrunk.test
+    result = shrink(Path("results/latest"), Path("small"), log=print)
+    result.faults, result.story, result.test
 
-run         the whole of it
-search      makes a case smaller by the steps of `smaller`
-failing     whether a case still fails; `on_hosts` finds out there
-case_file   a failing case as a file
-narrative   what happened, in words
-emitted     the pytest file
+The modules:
+
+    run            from a run folder to the folder of its smallest case
+    search         delta debugging: keeps the smallest failing case, and tries smaller ones
+    passes         what "smaller" means, and the simplifications of a schedule
+    predicate      whether a case still fails
+    case_file      a failing case as a JSON file
+    test_template  a failing case as a pytest file
+    catalogue      the smallest known case of each planted bug, and docs/bugs.md
 """
 
 from onethrone.harness.shrink.run import NotReproduced, ShrinkResult, shrink

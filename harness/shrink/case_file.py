@@ -5,7 +5,7 @@
       {"id": "f4", ...}
      ]}}
 
-`settings` and `knobs` hold what is not ordinary.
+`settings` and `knobs` list only the values that differ from the defaults.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class SavedCase(msgspec.Struct, frozen=True):
     schedule: Schedule
 
     def run(self, bug: str | None = None, save_to: Path | None = None) -> SimulatedRun:
-        """The run, once more; `bug` in place of its own ("" is the correct server).  KeyError: there is no such bug."""
+        """Simulate the case, with `bug` instead of its own if given ("" for none). KeyError: no such bug."""
         return simulate(
             self.seed,
             servers=self.servers,
@@ -53,16 +53,16 @@ class SavedCase(msgspec.Struct, frozen=True):
         head: dict[str, Any] = {
             name: getattr(self, name) for name in ("bug", "promise", "seed", "servers") if name != "bug" or self.bug
         }
-        head |= {"settings": _unusual(self.settings), "parameters": _unusual(self.parameters)}
+        head |= {"settings": _non_defaults(self.settings), "parameters": _non_defaults(self.parameters)}
         return f'{json.dumps(head)[:-1]},\n "schedule": {self.schedule.to_json().strip()}}}\n'
 
 
-def _unusual(struct: SimulatorSettings | SimulationParameters) -> dict[str, Any]:
-    ordinary = type(struct)()
+def _non_defaults(struct: SimulatorSettings | SimulationParameters) -> dict[str, Any]:
+    defaults = type(struct)()
     return {
         name: msgspec.to_builtins(getattr(struct, name))
         for name in struct.__struct_fields__
-        if getattr(struct, name) != getattr(ordinary, name)
+        if getattr(struct, name) != getattr(defaults, name)
     }
 
 

@@ -1,12 +1,12 @@
 """The smallest known failing case of every planted bug, as files, and the page that is made of them.
 
     python -m onethrone.harness.shrink.catalogue > docs/bugs.md             write the page
-    python -m onethrone.harness.shrink.catalogue --keep NAME ...            find, shrink and save these bugs, or `all`
-    python -m onethrone.harness.shrink.catalogue --keep all --missing       those of which no case is kept
-    python -m onethrone.harness.shrink.catalogue --smaller NAME ...         go on shrinking what is kept
+    python -m onethrone.harness.shrink.catalogue --save NAME ...            find, shrink and save these bugs, or `all`
+    python -m onethrone.harness.shrink.catalogue --save all --missing       those of which no case is saved
+    python -m onethrone.harness.shrink.catalogue --shrink NAME ...         shrink the saved cases further
 
 The second searches for each bug as `onethrone simulate --bug NAME` does, shrinks the first failing seed, and writes
-`tests/bugs/NAME.json` where it is smaller than what is kept, or where that fails no more.
+`tests/bugs/NAME.json` if the result is smaller than the saved case, or if that no longer fails.
 """
 
 from __future__ import annotations
@@ -30,57 +30,59 @@ from onethrone.harness.simulator.source_run import SourceRun
 from onethrone.harness.simulator.sweep import SweepSpec
 from onethrone.node import bugs
 
-KEPT = Path("tests/bugs")
+CASES = Path("tests/bugs")
 RUNS_MAX = 130
 """For one bug: shorter times are worth less than the minutes that they take."""
 
 
-def keep(name: str, folder: Path, say: Callable[[str], None]) -> bool:
+def find_and_save(name: str, folder: Path, log: Callable[[str], None]) -> bool:
     """Finds the bug, shrinks it and writes its file, if that is not smaller already; False: it was not found."""
-    found = find_bug(with_bug(SweepSpec(), name), itertools.count())
-    if found.recipe is None:
-        say(f"{name}: NOT FOUND in {plural(found.runs, 'run')}, {found.took_s:.1f} s of a core")
+    search = find_bug(with_bug(SweepSpec(), name), itertools.count())
+    if search.recipe is None:
+        log(f"{name}: NOT FOUND in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core")
         return False
-    run = found.recipe.run()
-    was = SourceRun(run.schedule, run.seed, run.servers, bug=name, broken=(found.promise,), parameters=run.parameters)
-    say(f"{name}: {plural(found.runs, 'run')}, {found.took_s:.1f} s of a core; " + _shrunk(was, folder))
+    run = search.recipe.run()
+    source = SourceRun(
+        run.schedule, run.seed, run.servers, bug=name, broken=(search.promise,), parameters=run.parameters
+    )
+    log(f"{name}: {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core; " + _shrink_and_save(source, folder))
     return True
 
 
-def make_smaller(name: str, folder: Path, say: Callable[[str], None]) -> bool:
-    """Shrinks the kept case further; False: it does not fail any more.  Raises UsageError: there is none."""
+def shrink_further(name: str, folder: Path, log: Callable[[str], None]) -> bool:
+    """Shrinks the saved case further; False: it does not fail any more.  Raises UsageError: there is none."""
     old = cases.load(folder / f"{name}.json")
-    was = SourceRun(old.schedule, old.seed, old.servers, old.settings, name, (old.promise,), old.parameters)
+    source = SourceRun(old.schedule, old.seed, old.servers, old.settings, name, (old.promise,), old.parameters)
     try:
-        say(f"{name}: " + _shrunk(was, folder))
+        log(f"{name}: " + _shrink_and_save(source, folder))
     except UsageError as error:
-        say(f"{name}: {error}")
+        log(f"{name}: {error}")
         return False
     return True
 
 
-def _shrunk(was: SourceRun, folder: Path) -> str:
-    """Shrinks it, and writes what is the smallest now; in words."""
-    assert was.schedule is not None
-    file = folder / f"{was.bug}.json"
-    new, failing, _ = smallest(was, was.broken[0], runs_max=RUNS_MAX, log=lambda text: None)
-    faults = plural(len(was.schedule.faults), "fault")
-    word = f"{faults} -> {len(new.schedule.faults)} in {plural(failing.runs, 'run')}"
+def _shrink_and_save(source: SourceRun, folder: Path) -> str:
+    """Shrink the case, save it unless the saved one is smaller, and describe the outcome."""
+    assert source.schedule is not None
+    file = folder / f"{source.bug}.json"
+    new, predicate, _ = smallest(source, source.broken[0], runs_max=RUNS_MAX, log=lambda text: None)
+    faults = plural(len(source.schedule.faults), "fault")
+    outcome = f"{faults} -> {len(new.schedule.faults)} in {plural(predicate.runs, 'run')}"
     with contextlib.suppress(UsageError):
         old = cases.load(file)
         if old.promise in old.run().broken and not old.run("").broken and _size(old) <= _size(new):
-            new, word = old, f"{word}: the kept case has {len(old.schedule.faults)}"
+            new, outcome = old, f"{outcome}: the saved case has {len(old.schedule.faults)}"
     file.write_text(new.to_json(), encoding="utf-8")
-    return word
+    return outcome
 
 
 def _size(case: SavedCase) -> tuple[int, ...]:
     return size(Case(case.schedule, (case.seed,), case.parameters))
 
 
-def page(folder: Path, of_trials: Path) -> str:
+def page(folder: Path, trials_file: Path) -> str:
     """`docs/bugs.md`."""
-    tried = trials.read(of_trials)
+    trials_by_arm = trials.read(trials_file)
     lines = [
         "# Planted bugs",
         "",
@@ -97,22 +99,22 @@ def page(folder: Path, of_trials: Path) -> str:
         "",
         "*Faults* and *servers* describe the smallest known case, `tests/bugs/NAME.json`: with the bug, it breaks the",
         "promise; with the correct server, it breaks none. CI runs every case.",
-        "`python -m onethrone.harness.shrink.catalogue --keep NAME` searches again, and saves a smaller case.",
+        "`python -m onethrone.harness.shrink.catalogue --save NAME` searches again, and saves a smaller case.",
         "",
         "| bug | what is wrong | known from | promise | density | random | guided | reproduced | faults | servers |",
         "|---|---|---|---|---|---|---|---|---|---|",
     ]
     for name in bugs.names():
         bug = bugs.info(name)
-        random, guided = (tried.get((name, arm), []) for arm in (trials.RANDOM, trials.GUIDED))
+        random, guided = (trials_by_arm.get((name, arm), []) for arm in (trials.RANDOM, trials.GUIDED))
         cells = [f"`{name}`{' (rare)' if bug.rare else ''}", bug.description, "; ".join(bug.origin), f"`{bug.promise}`"]
         cells += [trials.format_density(random), trials.format_median(random), trials.format_median(guided)]
-        cells += [max((one.date for one in random + guided if one.found), default="-"), _figures(folder, name)]
+        cells += [max((one.date for one in random + guided if one.found), default="-"), _size_cells(folder, name)]
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines) + "\n"
 
 
-def _figures(folder: Path, name: str) -> str:
+def _size_cells(folder: Path, name: str) -> str:
     file = folder / f"{name}.json"
     if not file.exists():
         return "- | -"
@@ -123,20 +125,20 @@ def _figures(folder: Path, name: str) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m onethrone.harness.shrink.catalogue", description=__doc__)
     names = [*bugs.names(), "all"]
-    parser.add_argument("--keep", nargs="+", metavar="NAME", default=[], choices=names, help="find and shrink")
-    parser.add_argument("--missing", action="store_true", help="only those of which no case is kept")
-    parser.add_argument("--smaller", nargs="+", metavar="NAME", default=[], choices=names, help="shrink further")
+    parser.add_argument("--save", nargs="+", metavar="NAME", default=[], choices=names, help="find and shrink")
+    parser.add_argument("--missing", action="store_true", help="only those of which no case is saved")
+    parser.add_argument("--shrink", nargs="+", metavar="NAME", default=[], choices=names, help="shrink further")
     arguments = parser.parse_args()
-    if not arguments.keep and not arguments.smaller:
-        print(page(KEPT, trials.FILE), end="")
+    if not arguments.save and not arguments.shrink:
+        print(page(CASES, trials.FILE), end="")
         return 0
-    KEPT.mkdir(exist_ok=True)
-    good = True
-    for do, wanted in ((keep, arguments.keep), (make_smaller, arguments.smaller)):
-        for name in bugs.names() if "all" in wanted else wanted:
-            if not (arguments.missing and (KEPT / f"{name}.json").exists()):
-                good &= do(name, KEPT, lambda text: print(text, file=sys.stderr, flush=True))
-    return 0 if good else 2
+    CASES.mkdir(exist_ok=True)
+    succeeded = True
+    for action, selected in ((find_and_save, arguments.save), (shrink_further, arguments.shrink)):
+        for name in bugs.names() if "all" in selected else selected:
+            if not (arguments.missing and (CASES / f"{name}.json").exists()):
+                succeeded &= action(name, CASES, lambda text: print(text, file=sys.stderr, flush=True))
+    return 0 if succeeded else 2
 
 
 if __name__ == "__main__":

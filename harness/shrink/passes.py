@@ -1,8 +1,7 @@
-"""What is smaller than a schedule: the order, and the steps down from one.
+"""The size of a schedule, and the simplifications that the passes of `harness.shrink.search` try.
 
-Each step gives schedules that keep the rules of `nemesis.schedule`, or None where that cannot be.  A kind says itself
-how simple it is (`Kind.simplicity`).  A simple shape or target stands early in its list here; one that is in no list is
-the least simple.
+Each simplification returns a valid schedule (`nemesis.schedule`), or None if there is none.  Kinds are ranked by
+`Kind.simplicity`.  Shapes and targets are ranked by the lists below; those that are not listed come last.
 """
 
 from __future__ import annotations
@@ -29,11 +28,11 @@ SIMPLE_TARGETS = (
 )
 
 Steps = Iterator[tuple[Schedule | None, str]]
-"""Schedules, the simplest first, and in words what each is."""
+"""Simpler schedules, the simplest first, each with a description of the change."""
 
 
 def size(schedule: Schedule, parameters: int) -> tuple[int, ...]:
-    """`knobs`: how many are turned.  `harness.shrink.search` names the parts."""
+    """The sort key of a case with this many non-default simulation `parameters`. See `harness.shrink.search`."""
     faults = schedule.faults
     return (
         len(faults),
@@ -57,7 +56,7 @@ def _rank(word: str, simple: Sequence[str]) -> int:
 
 
 def _trigger(when: When | None) -> int:
-    """How much there is to say of what a fault waits for."""
+    """The complexity of a trigger."""
     return 0 if when is None else when.nth + bool(when.server) + bool(when.after_ms)
 
 
@@ -74,7 +73,7 @@ def _numbers(schedule: Schedule) -> Iterator[float]:
 
 
 def _digits(number: float) -> int:
-    """How many it is written with, but for zeros at its ends."""
+    """The number of significant digits."""
     return len(f"{number:f}".replace(".", "").strip("0"))
 
 
@@ -95,7 +94,7 @@ def _with_fault(schedule: Schedule, old: Fault, **fields: object) -> Schedule | 
     return replaced(schedule, faults=tuple(new if fault is old else fault for fault in schedule.faults))
 
 
-# ---- simpler words ---------------------------------------------------------------------------------------------------
+# ---- simpler faults --------------------------------------------------------------------------------------------------
 
 
 def kinds(schedule: Schedule, id_: str) -> Steps:
@@ -106,8 +105,8 @@ def kinds(schedule: Schedule, id_: str) -> Steps:
         if all(param.optional for param in kind.params.values()):
             shape = (old.shape or "isolate") if kind.shaped else ""
             targets_ = old.targets or "leader"
-            made = _with_fault(schedule, old, kind=kind.name, params={}, shape=shape, targets=targets_)
-            yield made, f"{id_} is a {kind.name}"
+            simpler_schedule = _with_fault(schedule, old, kind=kind.name, params={}, shape=shape, targets=targets_)
+            yield simpler_schedule, f"{id_} is a {kind.name}"
 
 
 def shapes(schedule: Schedule, id_: str) -> Steps:
@@ -141,7 +140,7 @@ def triggers(schedule: Schedule, id_: str) -> Steps:
 
 
 def ends(schedule: Schedule, id_: str) -> Steps:
-    """An end for what was for good."""
+    """Give a permanent fault an end."""
     old = fault(schedule, id_)
     if old.for_s is None and schedule.majority_at_s > old.at_s:
         for_s = round(schedule.majority_at_s - old.at_s, 3)
@@ -166,26 +165,26 @@ def params(schedule: Schedule, id_: str, name: str) -> Steps:
 
 
 def earlier(index: int, schedule: Schedule, at_s: float) -> Schedule | None:
-    """The fault of that number, all later ones and the acts begin earlier, by the same time."""
-    by = schedule.faults[index].at_s - at_s
+    """Move the fault at `index`, all later ones and the recovery phases forward by the same time."""
+    shift_s = schedule.faults[index].at_s - at_s
     faults = tuple(
-        msgspec.structs.replace(fault, at_s=round(fault.at_s - by, 3)) if n >= index else fault
+        msgspec.structs.replace(fault, at_s=round(fault.at_s - shift_s, 3)) if n >= index else fault
         for n, fault in enumerate(schedule.faults)
     )
     moved = msgspec.structs.replace(schedule, faults=faults)
-    return majority_at(moved, schedule.majority_at_s - by) or replaced(moved)
+    return majority_at(moved, schedule.majority_at_s - shift_s) or replaced(moved)
 
 
 def majority_at(schedule: Schedule, at_s: float) -> Schedule | None:
-    """The acts begin then, and are as long as before."""
-    by = schedule.majority_at_s - at_s
+    """Start the recovery phases at this time, without changing their length."""
+    shift_s = schedule.majority_at_s - at_s
     names = ("majority_at_s", "everyone_at_s", "duration_s")
-    return replaced(schedule, **{name: round(getattr(schedule, name) - by, 3) for name in names})
+    return replaced(schedule, **{name: round(getattr(schedule, name) - shift_s, 3) for name in names})
 
 
 def everyone_at(schedule: Schedule, at_s: float) -> Schedule | None:
-    by = schedule.everyone_at_s - at_s
-    return replaced(schedule, everyone_at_s=at_s, duration_s=round(schedule.duration_s - by, 3))
+    shift_s = schedule.everyone_at_s - at_s
+    return replaced(schedule, everyone_at_s=at_s, duration_s=round(schedule.duration_s - shift_s, 3))
 
 
 def end_at(schedule: Schedule, at_s: float) -> Schedule | None:
@@ -210,8 +209,8 @@ def rounder(schedule: Schedule, id_: str) -> Steps:
     """The fault's start with fewer decimals, and not later."""
     old = fault(schedule, id_)
     for decimals in (0, 1, 2):
-        by = 10**decimals
-        at_s = int(old.at_s * by) / by
+        scale = 10**decimals
+        at_s = int(old.at_s * scale) / scale
         yield _with_fault(schedule, old, at_s=at_s), f"{id_} starts at {at_s:g} s"
 
 

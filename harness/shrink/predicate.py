@@ -1,13 +1,13 @@
-"""Whether a case still fails: simulated runs, and the promise that has to break again.
+"""Decides whether a case still fails, by simulating it.
 
-A case fails if one of a few seeds breaks the promise in the same way, which is with the same code.  The seeds are those
-on which it failed before, and then others, since a smaller schedule is another history in every world.
+A case fails if one of a few seeds breaks the promise with the same violation code.  The seeds on which it failed before
+come first, then others, because a smaller schedule changes the history of every seed.
 
-Where the bug is a planted one, the correct server has to be judged as it was on the whole schedule (`correct`): a case
-that breaks a correct server's promise, or in which too little happens to judge it, shows nothing about the bug.
+With a planted bug, the correct server must also get the verdict that it got on the original schedule (`baseline`).  A
+case that the correct server fails too, or in which too little happens to judge it, shows nothing about the bug.
 
-Runs that may be asked for soon are begun ahead on other cores (`foresee`).  They change nothing but the time that it
-takes: a run is a function of its case, and only runs that were asked for count for the budget.
+Runs that may be needed soon start early on other cores (`prefetch`).  That affects only the speed: runs are
+deterministic, and only those that are used count against the budget.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSet
 from onethrone.harness.simulator.worker import make_processes
 
 SEEDS = 2
-"""That a case is tried on."""
+"""Number of seeds on which each case is tried."""
 LAST_FAULTS = (1, 2, 4)
 """How many faults before a violation are guessed to be its cause."""
 
 
 class CaseInputs(NamedTuple):
-    """What a run is a function of; this is what travels to another core."""
+    """The inputs of one run, as they are sent to a worker process."""
 
     case: Case
     seed: int
@@ -48,7 +48,7 @@ class CaseResult(NamedTuple):
     broken: PromiseNames
     """Promises, that of the first violation first."""
     vacuous: bool
-    """All that is missing for a verdict is a fault."""
+    """Whether the verdict is unknown only because no fault happened."""
     suspects: dict[str, tuple[frozenset[str], ...]]
     """Guesses for each broken promise: ids of faults that may be all that its first violation needs."""
     codes: tuple[str, ...]
@@ -56,7 +56,7 @@ class CaseResult(NamedTuple):
 
 
 def run_case(run: CaseInputs) -> CaseResult:
-    ended = simulate(
+    result = simulate(
         run.seed,
         servers=run.case.schedule.servers + run.settings.observers,
         schedule=run.case.schedule,
@@ -65,33 +65,33 @@ def run_case(run: CaseInputs) -> CaseResult:
         parameters=run.case.parameters,
     )
     first: dict[str, Violation] = {}
-    for violation in ended.verdict.violations:
+    for violation in result.verdict.violations:
         first.setdefault(violation.promise, violation)
-    vacuous = ended.valid == "unknown" and ended.verdict.lacks_only_faults
+    vacuous = result.valid == "unknown" and result.verdict.lacks_only_faults
     return CaseResult(
-        ended.valid,
+        result.valid,
         PromiseNames(first),
         vacuous,
-        {name: _suspects(ended, violation) for name, violation in first.items()},
-        tuple(dict.fromkeys(violation.code for violation in ended.verdict.violations)),
+        {name: _suspects(result, violation) for name, violation in first.items()},
+        tuple(dict.fromkeys(violation.code for violation in result.verdict.violations)),
     )
 
 
-def _suspects(ended: SimulatedRun, violation: Violation) -> tuple[frozenset[str], ...]:
+def _suspects(run: SimulatedRun, violation: Violation) -> tuple[frozenset[str], ...]:
     """The faults in force at a violation, the last ones before it, and all before it; the fewest first."""
-    faults = ended.schedule.faults_by_part()
-    begun = [
+    faults = run.schedule.faults_by_part()
+    started = [
         faults[op.value["fault"]].id
-        for op in ended.ops
+        for op in run.ops
         if op.process == "nemesis" and op.type == "invoke" and op.value["step"] == "start" and op.time <= violation.time
     ]
     in_force = {faults[fault["fault"]].id for fault in violation.faults}
-    guesses = [in_force, *({*begun[-n:]} for n in LAST_FAULTS), {*begun}]
+    guesses = [in_force, *({*started[-n:]} for n in LAST_FAULTS), {*started}]
     return tuple(sorted(set(map(frozenset, guesses)), key=lambda guess: (len(guess), sorted(guess))))
 
 
 class FailurePredicate:
-    """The predicate of a `Search`, on the simulator.  To be closed."""
+    """The predicate of a `Search`, on the simulator. Close it after use."""
 
     def __init__(
         self,
@@ -105,21 +105,21 @@ class FailurePredicate:
     ) -> None:
         self.promise = promise
         self.code = ""
-        """The way in which the promise has to break; empty: in any way."""
+        """The code that the violation must have; "" for any."""
         self.bug = bug
         self.settings = settings
         self.runs = 0
-        self.correct: Valid | None = None
-        """What the verdict on the correct server has to be, if there is a planted bug to be told from it."""
-        self.watch: Callable[[], None] = lambda: None
+        self.baseline: Valid | None = None
+        """The verdict that the correct server must get; None if that is not checked."""
+        self.on_run: Callable[[], None] = lambda: None
         """Called at each run."""
         self.runs_max = runs_max
-        self.ahead_max = 2 * jobs * SEEDS
+        self.prefetch_max = 2 * jobs * SEEDS
         self._until = time.monotonic() + budget_s
         self._pool: ProcessPoolExecutor | None = None
         if jobs > 1:
             self._pool = make_processes(jobs)
-        self._ahead: dict[tuple[bytes, int], Future[CaseResult]] = {}
+        self._prefetched: dict[tuple[bytes, int], Future[CaseResult]] = {}
 
     def close(self) -> None:
         pool, self._pool = self._pool, None
@@ -133,59 +133,59 @@ class FailurePredicate:
         return ()
 
     def fails(self, case: Case, seed: int) -> bool:
-        """In this world.  Raises BudgetSpent."""
-        ended = self._ended(case, seed, self.bug)
-        same = self.code in ended.codes if self.code else self.promise in ended.broken
-        return same and self.spares_the_correct(case, seed)
+        """Whether the case fails with this seed. Raises BudgetSpent."""
+        result = self._run(case, seed, self.bug)
+        same = self.code in result.codes if self.code else self.promise in result.broken
+        return same and self.passes_without_bug(case, seed)
 
-    def spares_the_correct(self, case: Case, seed: int) -> bool:
-        """Whether the correct server is judged as it has to be.  Without any fault its verdict cannot be `True`."""
-        if self.correct is None:
+    def passes_without_bug(self, case: Case, seed: int) -> bool:
+        """Whether the correct server gets its baseline verdict, or lacks only a fault for it."""
+        if self.baseline is None:
             return True
-        ended = self._ended(case, seed, "")
-        return not ended.broken and (self.correct == "unknown" or ended.valid is True or ended.vacuous)
+        result = self._run(case, seed, "")
+        return not result.broken and (self.baseline == "unknown" or result.valid is True or result.vacuous)
 
     def outcome(self, case: Case, seed: int) -> CaseResult:
-        """What is broken in this world."""
-        return self._ended(case, seed, self.bug)
+        """The result of the case with this seed."""
+        return self._run(case, seed, self.bug)
 
     def suspects(self, case: Case, seed: int) -> tuple[frozenset[str], ...]:
         """Guesses at the faults that matter."""
-        return self._ended(case, seed, self.bug).suspects.get(self.promise, ())
+        return self._run(case, seed, self.bug).suspects.get(self.promise, ())
 
-    def judge_the_correct(self, case: Case, seed: int) -> Valid:
-        """The verdict on the correct server in this world."""
-        return self._ended(case, seed, "").valid
+    def verdict_without_bug(self, case: Case, seed: int) -> Valid:
+        """The verdict on the correct server with this seed."""
+        return self._run(case, seed, "").valid
 
-    def foresee(self, cases: Sequence[Case], seeds: int = SEEDS) -> None:
-        """These may be asked for next, in this order, each on the given number of seeds."""
-        for future in self._ahead.values():
+    def prefetch(self, cases: Sequence[Case], seeds: int = SEEDS) -> None:
+        """Start the runs of the cases that may be needed next, each on the given number of seeds."""
+        for future in self._prefetched.values():
             future.cancel()
-        self._ahead.clear()
+        self._prefetched.clear()
         if self._pool is None or not cases:
             return
-        wanted = ((case, seed) for case in cases for seed in _seeds(case)[:seeds])
-        for case, seed in islice(wanted, self.ahead_max):
+        upcoming = ((case, seed) for case in cases for seed in _seeds(case)[:seeds])
+        for case, seed in islice(upcoming, self.prefetch_max):
             try:
                 future = self._pool.submit(run_case, CaseInputs(case, seed, self.bug, self.settings))
             except BrokenProcessPool:
                 return
-            self._ahead[case.key(), seed] = future
+            self._prefetched[case.key(), seed] = future
 
-    def _ended(self, case: Case, seed: int, bug: str) -> CaseResult:
+    def _run(self, case: Case, seed: int, bug: str) -> CaseResult:
         if self.runs >= self.runs_max or time.monotonic() >= self._until:
             raise BudgetSpent
         self.runs += 1
-        self.watch()
-        ahead = self._ahead.pop((case.key(), seed), None) if bug == self.bug else None
-        if ahead is not None:
+        self.on_run()
+        prefetched = self._prefetched.pop((case.key(), seed), None) if bug == self.bug else None
+        if prefetched is not None:
             try:
-                return signals.result(ahead)
+                return signals.result(prefetched)
             except BrokenProcessPool:
-                self.close()  # a worker died, of lack of memory or by somebody's hand: we go on alone
+                self.close()  # a worker died, perhaps out of memory: continue in this process
         return run_case(CaseInputs(case, seed, bug, self.settings))
 
 
 def _seeds(case: Case) -> list[int]:
-    """Those that are tried."""
+    """The seeds on which to try a case."""
     return [*case.seeds, *(seed for seed in range(2 * SEEDS) if seed not in case.seeds)][:SEEDS]

@@ -1,10 +1,9 @@
-"""From a run that broke a promise to the smallest one that does: `shrink`.
+"""Shrinks a run that broke a promise to the smallest case that still does.
 
-The steps.  What the run was stands in its folder (`harness.simulator.source_run`).  A simulated run is run again, in
-its own world; of a run on hosts only the schedule is known, so worlds are searched for one in which it breaks the
-same promise. From there on it is a search for smaller cases (`harness.shrink.search`), until nothing smaller fails,
-the budget is spent, or somebody interrupts it.  What is left becomes an ordinary run's folder, with `story.txt` and a
-test beside it.
+A simulated run is repeated with its own seed.  A run on hosts records only its schedule, so `shrink` first searches for
+a seed with which that schedule breaks the same promise.  It then searches for smaller cases (`harness.shrink.search`)
+until none fails, the budget is spent, or it is interrupted.  The result is an ordinary run folder, plus `story.txt` and
+a pytest file.
 """
 
 from __future__ import annotations
@@ -32,33 +31,33 @@ from onethrone.harness.simulator.source_run import SourceRun, broken_promises, l
 from onethrone.node import bugs
 
 STORY = "story.txt"
-WORLDS_MAX = 500
+SEEDS_MAX = 500
 """Maximum number of seeds to search for one that breaks the promise, using at most half of the budget."""
 LINE_EVERY_S = 5.0
 
 
 class NotReproduced(UsageError):
-    """No world was found in which the schedule breaks the promise: there is nothing to begin from."""
+    """The schedule did not break the promise again, so there is no case to shrink."""
 
 
 class ShrinkResult(NamedTuple):
-    """What is left of a run."""
+    """The smallest case found."""
 
     folder: Path
-    """An ordinary run's, with the story and the test beside the rest."""
+    """An ordinary run folder, plus the story and the test."""
     promise: str
     seed: int
     servers: int
     faults: int
     faults_before: int
     runs: int
-    """Simulated, in all."""
+    """Number of simulated runs that the search took."""
     took_s: float
     story: str
     test: Path
     interrupted: bool
-    whole: bool
-    """Nothing smaller was found: neither the budget nor an interruption ended it."""
+    complete: bool
+    """Whether the search finished, as opposed to running out of budget or being interrupted."""
 
 
 def shrink(
@@ -72,38 +71,51 @@ def shrink(
     promise: str = "",
     bug: str | None = None,
 ) -> ShrinkResult:
-    """The smallest case that breaks the promise of `run` (a run's folder, or a schedule), written to the folder `out`.
+    """Find the smallest case that breaks the same promise as a run, and save it. On Ctrl-C, save the best so far.
 
-    `promise` is that of the first violation, or of the planted bug, unless it is given; `bug` that of the run.
-    Interrupted (KeyboardInterrupt), it keeps the best so far.  Raises UsageError: the run broke nothing, or is none;
-    NotReproduced; HarnessError.
+    Args:
+        run: A run folder, or a schedule file.
+        out: A new or empty folder for the result.
+        budget_s: Maximum seconds to search.
+        runs_max: Maximum number of simulated runs.
+        jobs: Number of processes.
+        log: Receives lines of progress.
+        promise: The promise to keep broken. Default: the planted bug's, or that of the first violation.
+        bug: The planted bug ("" for none). Default: the run's.
+
+    Raises:
+        UsageError: `run` is not a run, or broke no promise.
+        NotReproduced: No seed breaks the promise.
+        HarnessError: The result cannot be saved, or the simulator is not deterministic.
     """
-    began = time.monotonic()
-    was = load_source_run(run)
+    started = time.monotonic()
+    source = load_source_run(run)
     if bug is not None:
-        was = msgspec.structs.replace(was, bug=bug)
-    _check(was, run, promise)
-    with _made(out):
-        kept, failing, search = smallest(was, promise, run, budget_s=budget_s, runs_max=runs_max, jobs=jobs, log=log)
-        told, test = write(kept, out)
+        source = msgspec.structs.replace(source, bug=bug)
+    _check_source(source, run, promise)
+    with _empty_folder(out):
+        case, predicate, search = smallest(
+            source, promise, run, budget_s=budget_s, runs_max=runs_max, jobs=jobs, log=log
+        )
+        narrative, test = write(case, out)
     return ShrinkResult(
         folder=out,
-        promise=kept.promise,
-        seed=kept.seed,
-        servers=kept.servers,
-        faults=len(kept.schedule.faults),
-        faults_before=len(was.schedule.faults) if was.schedule else 0,
-        runs=failing.runs,
-        took_s=round(time.monotonic() - began, 2),
-        story=told,
+        promise=case.promise,
+        seed=case.seed,
+        servers=case.servers,
+        faults=len(case.schedule.faults),
+        faults_before=len(source.schedule.faults) if source.schedule else 0,
+        runs=predicate.runs,
+        took_s=round(time.monotonic() - started, 2),
+        story=narrative,
         test=test,
         interrupted=search.interrupted,
-        whole=search.whole,
+        complete=search.complete,
     )
 
 
 def smallest(
-    was: SourceRun,
+    source: SourceRun,
     promise: str,
     run: Path = Path("the run"),
     *,
@@ -112,65 +124,67 @@ def smallest(
     jobs: int = 1,
     log: Callable[[str], None],
 ) -> tuple[SavedCase, FailurePredicate, Search]:
-    """The smallest case of what a run was (`run` is its name), with its predicate and search, which are over."""
-    failing = FailurePredicate(promise, was.bug, was.settings, runs_max=runs_max, budget_s=budget_s, jobs=jobs)
-    with contextlib.closing(failing):
-        search = _searched(_first(was, run, promise, failing, budget_s, log), failing, log)
+    """Search for the smallest case of `source`, called `run` in errors. Also return the predicate and the search."""
+    predicate = FailurePredicate(promise, source.bug, source.settings, runs_max=runs_max, budget_s=budget_s, jobs=jobs)
+    with contextlib.closing(predicate):
+        search = _run_search(_initial_case(source, run, promise, predicate, budget_s, log), predicate, log)
     best = search.best
-    servers = best.schedule.servers + was.settings.observers
-    kept = SavedCase(was.bug, failing.promise, best.seeds[0], servers, was.settings, best.parameters, best.schedule)
-    return kept, failing, search
+    servers = best.schedule.servers + source.settings.observers
+    case = SavedCase(
+        source.bug, predicate.promise, best.seeds[0], servers, source.settings, best.parameters, best.schedule
+    )
+    return case, predicate, search
 
 
 def write(case: SavedCase, out: Path) -> tuple[str, Path]:
-    """The case's run as a folder, with its story and its test; returns these.  `out` is empty."""
+    """Save the case's run, story and test in the empty folder `out`. Return the story and the test's path."""
     try:
-        ended = case.run(save_to=out)
-        if case.promise not in ended.broken:
+        result = case.run(save_to=out)
+        if case.promise not in result.broken:
             raise HarnessError(f"{case.promise} did not break again: the simulator is not deterministic")
-        told = ended.verdict.summary
+        narrative = result.verdict.summary
         with warn_on_error(f"{out}: the story cannot be written"):
-            told = story(ended.ops, ended.verdict, case.promise)
-        (out / STORY).write_text(told + "\n", encoding="utf-8")
+            narrative = story(result.ops, result.verdict, case.promise)
+        (out / STORY).write_text(narrative + "\n", encoding="utf-8")
         test = out / test_template.file_name(case)
-        test.write_text(test_template.render(case, told), encoding="utf-8")
+        test.write_text(test_template.render(case, narrative), encoding="utf-8")
     except OSError as error:
-        raise HarnessError(f"{out}: the run cannot be kept: {error.strerror}") from None
-    report_run(out, ended.verdict)
-    return told, test
+        raise HarnessError(f"{out}: the run cannot be saved: {error.strerror}") from None
+    report_run(out, result.verdict)
+    return narrative, test
 
 
-# ---- what to begin from ----------------------------------------------------------------------------------------------
+# ---- the initial case ------------------------------------------------------------------------------------------------
 
 
-def _check(was: SourceRun, run: Path, promise: str) -> None:
+def _check_source(source: SourceRun, run: Path, promise: str) -> None:
     """Raises UsageError when there is nothing to begin from."""
-    if was.bug and was.bug not in bugs.names():
-        raise UsageError(f"{run}: there is no bug {was.bug!r}", remedy="docs/bugs.md lists all planted bugs.")
+    if source.bug and source.bug not in bugs.names():
+        raise UsageError(f"{run}: there is no bug {source.bug!r}", remedy="docs/bugs.md lists all planted bugs.")
     results = run / "results.json"
     judged = run.is_dir() and results.exists()
     if judged and broken_promises(results) is None:
         raise UsageError(
             "this is not a verdict, so what the run broke is not known",
             where=str(results),
-            remedy="`onethrone check --json` of the run's history.jsonl prints it again, to be put there; "
-            "without a results.json, shrink judges the run anew.",
+            remedy="`onethrone check --json` of the run's history.jsonl prints the verdict again; "
+            "without a results.json, shrink judges the run itself.",
         )
-    if judged and not was.broken:
+    if judged and not source.broken:
         raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
-    if promise and judged and not {*current_names([promise])} & {*was.broken}:
-        raise UsageError(f"{run}: this run did not break {promise}; it broke: {', '.join(was.broken)}")
+    if promise and judged and not {*current_names([promise])} & {*source.broken}:
+        raise UsageError(f"{run}: this run did not break {promise}; it broke: {', '.join(source.broken)}")
 
 
 @contextlib.contextmanager
-def _made(out: Path) -> Iterator[None]:
-    """An empty folder; gone again if nothing was put into it."""
+def _empty_folder(out: Path) -> Iterator[None]:
+    """Create an empty folder, and remove it again if it stays empty."""
     try:
         if out.exists() and any(out.iterdir()):
             raise UsageError(f"{out}: there is something in it already", remedy="Choose another folder.")
         out.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise UsageError(f"{out}: no run can be kept there: {error.strerror}") from None
+        raise UsageError(f"{out}: cannot save a run there: {error.strerror}") from None
     try:
         yield
     finally:
@@ -178,74 +192,78 @@ def _made(out: Path) -> Iterator[None]:
             out.rmdir()
 
 
-def _first(
-    was: SourceRun, run: Path, promise: str, failing: FailurePredicate, budget_s: float, log: Callable[[str], None]
+def _initial_case(
+    source: SourceRun, run: Path, promise: str, predicate: FailurePredicate, budget_s: float, log: Callable[[str], None]
 ) -> Case:
-    """A case that fails; `failing` knows its promise then, and what the correct server makes of it."""
-    assert was.schedule is not None
-    began = time.monotonic()
+    """Find a failing case to start from, and set the predicate's promise and baseline."""
+    assert source.schedule is not None
+    started = time.monotonic()
     case = None
     try:
-        if was.seed is not None:
-            case = Case(was.schedule, (was.seed,), was.parameters or draw_parameters(was.seed))
-            if not _breaks(case, was, promise, failing):
-                if not was.broken:
+        if source.seed is not None:
+            case = Case(source.schedule, (source.seed,), source.parameters or draw_parameters(source.seed))
+            if not _breaks(case, source, promise, predicate):
+                if not source.broken:
                     raise UsageError(f"{run}: this run broke no promise: there is nothing to shrink")
-                log(f"in its own world, of seed {was.seed}, it does not break {was.broken[0]} any more")
+                log(f"seed {source.seed} no longer breaks {source.broken[0]}")
                 case = None
         if case is None:
-            case = _searched_worlds(was, promise, failing, began + budget_s / 2, log)
+            case = _search_seeds(source, promise, predicate, started + budget_s / 2, log)
     except BudgetSpent:
         case = None
     if case is None:
-        wanted = promise or ", ".join(was.broken) or "any promise"
+        expected = promise or ", ".join(source.broken) or "any promise"
         raise NotReproduced(
-            f"{run}: its {plural(len(was.schedule.faults), 'fault')} did not break {wanted} in "
-            f"{plural(failing.runs, 'simulated world')}",
-            remedy=("A larger --budget, or more --runs, searches on.  " if failing.runs < WORLDS_MAX else "")
+            f"{run}: its {plural(len(source.schedule.faults), 'fault')} did not break {expected} in "
+            f"{plural(predicate.runs, 'simulated run')}",
+            remedy=("A larger --budget, or more --runs, searches longer. " if predicate.runs < SEEDS_MAX else "")
             + "The run itself can be repeated with `onethrone replay`, and its faults on fresh hosts with "
             "`onethrone run --schedule`.",
         )
     faults = plural(len(case.faults), "fault")
-    log(f"seed {case.seeds[0]} breaks {failing.promise}: {faults}, {case.schedule.servers} voters")
-    if was.bug:
+    log(f"seed {case.seeds[0]} breaks {predicate.promise}: {faults}, {case.schedule.servers} voters")
+    if source.bug:
         with contextlib.suppress(BudgetSpent):  # the case fails all the same; the search ends before its first step
-            failing.correct = failing.judge_the_correct(case, case.seeds[0])
-        if failing.correct is False:
-            log(f"the correct server breaks a promise, too: this is not the doing of {was.bug}")
-            failing.correct = None
+            predicate.baseline = predicate.verdict_without_bug(case, case.seeds[0])
+        if predicate.baseline is False:
+            log(f"the correct server breaks a promise, too: the cause is not {source.bug}")
+            predicate.baseline = None
     return case
 
 
-def _breaks(case: Case, was: SourceRun, promise: str, failing: FailurePredicate) -> bool:
-    """Whether the case breaks what it should; the first promise that is wanted and broken is that of `failing`."""
-    ended = failing.outcome(case, case.seeds[0])
-    broken = ended.broken
-    known = bugs.info(was.bug).promise if was.bug else ""
-    wanted = current_names([promise]) if promise else [*({known} & {*(was.broken or broken)}), *(was.broken or broken)]
-    failing.promise = next((name for name in wanted if name in broken), promise)
-    failing.code = next((code for code in ended.codes if CODES[code].promise == failing.promise), "")
-    return bool(failing.promise) and failing.promise in broken
+def _breaks(case: Case, source: SourceRun, promise: str, predicate: FailurePredicate) -> bool:
+    """Whether the case breaks an expected promise. The first such promise becomes the predicate's."""
+    result = predicate.outcome(case, case.seeds[0])
+    broken = result.broken
+    bug_promise = bugs.info(source.bug).promise if source.bug else ""
+    expected = (
+        current_names([promise])
+        if promise
+        else [*({bug_promise} & {*(source.broken or broken)}), *(source.broken or broken)]
+    )
+    predicate.promise = next((name for name in expected if name in broken), promise)
+    predicate.code = next((code for code in result.codes if CODES[code].promise == predicate.promise), "")
+    return bool(predicate.promise) and predicate.promise in broken
 
 
-def _searched_worlds(
-    was: SourceRun, promise: str, failing: FailurePredicate, until: float, log: Callable[[str], None]
+def _search_seeds(
+    source: SourceRun, promise: str, predicate: FailurePredicate, until: float, log: Callable[[str], None]
 ) -> Case | None:
-    assert was.schedule is not None
-    faults = plural(len(was.schedule.faults), "fault breaks", "faults break")
-    log(f"looking for a world in which its {faults} {promise or _or(was.broken)}")
-    worlds = [
-        Case(was.schedule, (seed,), draw_parameters(seed)) for seed in range(min(WORLDS_MAX, failing.runs_max // 2))
+    assert source.schedule is not None
+    faults = plural(len(source.schedule.faults), "fault breaks", "faults break")
+    log(f"searching for a seed with which its {faults} {promise or _or(source.broken)}")
+    candidates = [
+        Case(source.schedule, (seed,), draw_parameters(seed)) for seed in range(min(SEEDS_MAX, predicate.runs_max // 2))
     ]
-    for number, case in enumerate(worlds):
+    for number, case in enumerate(candidates):
         if time.monotonic() >= until:
             return None
-        if number % failing.ahead_max == 0:
-            failing.foresee(worlds[number : number + failing.ahead_max], seeds=1)
-        if _breaks(case, was, promise, failing):
+        if number % predicate.prefetch_max == 0:
+            predicate.prefetch(candidates[number : number + predicate.prefetch_max], seeds=1)
+        if _breaks(case, source, promise, predicate):
             return case
         if number % 50 == 49:
-            log(f"{plural(number + 1, 'world')}, and not in one of them")
+            log(f"{plural(number + 1, 'seed')} tried, and none fails")
     return None
 
 
@@ -256,37 +274,40 @@ def _or(broken: tuple[str, ...]) -> str:
 # ---- the search ------------------------------------------------------------------------------------------------------
 
 
-def _searched(case: Case, failing: FailurePredicate, log: Callable[[str], None]) -> Search:
-    """The search, ended."""
-    said_at = time.monotonic()
+def _run_search(case: Case, predicate: FailurePredicate, log: Callable[[str], None]) -> Search:
+    """Run the search to its end, and log its progress."""
+    logged_at = time.monotonic()
 
     def improved(best: Case, how: str) -> None:
-        nonlocal said_at
-        said_at = time.monotonic()
-        log(f"{plural(failing.runs, 'run'):>9}, {plural(len(best.faults), 'fault'):>9} left: {how}")
+        nonlocal logged_at
+        logged_at = time.monotonic()
+        log(f"{plural(predicate.runs, 'run'):>9}, {plural(len(best.faults), 'fault'):>9} left: {how}")
 
     def watch() -> None:
-        if time.monotonic() - said_at >= LINE_EVERY_S:
+        if time.monotonic() - logged_at >= LINE_EVERY_S:
             improved(search.best, "nothing smaller yet")
 
     suspects: tuple[frozenset[str], ...] = ()
     with contextlib.suppress(BudgetSpent):  # without guesses the search still knows its case, which is the best so far
-        suspects = failing.suspects(case, case.seeds[0])
-    failing.watch = watch
+        suspects = predicate.suspects(case, case.seeds[0])
+    predicate.on_run = watch
     search = Search(
         case,
-        failing,
-        acts=failing.correct is True,
-        servers_min=case.schedule.servers if failing.settings.groups else SERVERS_MIN,  # groups name their servers
+        predicate,
+        shorten_recovery=predicate.baseline is True,
+        servers_min=case.schedule.servers if predicate.settings.groups else SERVERS_MIN,  # groups name their servers
         suspects=suspects,
-        foresee=failing.foresee,
+        prefetch=predicate.prefetch,
         improved=improved,
     )
     try:
         search.run()
     except KeyboardInterrupt:
-        log("interrupted: the best so far is kept")
+        log("interrupted: saving the best case so far")
         search.interrupted = True
         return search
-    log(f"{plural(failing.runs, 'run'):>9}: " + ("nothing smaller fails" if search.whole else "the budget is spent"))
+    log(
+        f"{plural(predicate.runs, 'run'):>9}: "
+        + ("nothing smaller fails" if search.complete else "the budget is spent")
+    )
     return search

@@ -1,17 +1,17 @@
 """Making a failing case smaller: delta debugging over its faults, then passes over what each fault is.
 
-The model.  A *case* is what a simulated run is a function of: a schedule, the seeds of worlds, and how harsh these are.
+The model.  A *case* is what a simulated run is a function of: a schedule, seeds, and the simulation parameters.
 A predicate says whether a case still fails, and on which seeds.  The search holds the smallest case that does, and
 offers the predicate smaller ones.  *Smaller* is one order (`size`), compared part by part:
 
-    faults, servers, knobs that are turned, kinds, shapes, triggers, targets, for good, parameters, seconds of faults,
-    seconds of the run, starts, digits
+    faults, servers, non-default simulation parameters, kinds, shapes, triggers, targets, permanent faults,
+    fault parameters, seconds of faults, seconds of the run, start times, digits
 
 The rules:
 
-1.  What is taken is always smaller.  Sizes are tuples of as many whole numbers from 0 on, and no such tuple has an
-    endless row of smaller and smaller ones below it: so the search ends by itself, whatever the predicate says.
-2.  The predicate is asked once for each case: answers are kept.
+1.  Only smaller cases are accepted.  Sizes are equally long tuples of natural numbers, which have no infinite
+    descending chain.  So the search terminates, whatever the predicate answers.
+2.  The predicate's answers are cached.
 3.  The first of several candidates that fails is taken, in the order of the passes, never the first that is known: so
     the result does not depend on how many cores there are.
 4.  Every candidate is a schedule that keeps the rules of `nemesis.schedule`.
@@ -24,8 +24,8 @@ bisection for numbers.
 
 Example: a schedule of 18 faults fails whenever f4 and f11 overlap.
 
-    >>> found = Search(case, lambda case: case.seeds if overlap(case.schedule, "f4", "f11") else ()).run()
-    >>> [fault.id for fault in found.faults]
+    >>> best = Search(case, lambda case: case.seeds if overlap(case.schedule, "f4", "f11") else ()).run()
+    >>> [fault.id for fault in best.faults]
     ['f4', 'f11']
 """
 
@@ -44,10 +44,10 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 
 SERVERS_MIN = 3
-LEAST_FAULT_S = 0.05
+FAULT_MIN_S = 0.05
 CALM_S = 1.0
 END_S = 2.0
-"""Of a fault that was for good, before it is made shorter."""
+"""The initial length of a permanent fault when it is given an end."""
 BISECTIONS_MAX = 6
 NEAR_S, NEAR = 0.05, 0.15
 """A time is short enough when what is known to be too short is so near: nobody reads the difference."""
@@ -57,7 +57,7 @@ Seeds = tuple[int, ...]
 
 
 class Case(msgspec.Struct, frozen=True):
-    """What a run is a function of, but for the bug: it fails on these seeds, the first of which is the one to show."""
+    """The inputs of a run, except the bug. It fails on `seeds`, of which the first is the one to report."""
 
     schedule: Schedule
     seeds: Seeds
@@ -73,10 +73,10 @@ class Case(msgspec.Struct, frozen=True):
 
 
 class Candidate(NamedTuple):
-    """A case that may be smaller, and in words how it was made."""
+    """A case that may be smaller, with a description of the change."""
 
     case: Case
-    how: str
+    description: str
 
 
 class Fails(Protocol):
@@ -87,7 +87,7 @@ class Fails(Protocol):
 
 
 class BudgetSpent(Exception):
-    """As many runs were made as may be."""
+    """The search has used up its time or its runs."""
 
 
 class Search:
@@ -98,33 +98,47 @@ class Search:
         case: Case,
         fails: Fails,
         *,
-        acts: bool = False,
+        shorten_recovery: bool = False,
         slow: bool = False,
         servers_min: int = SERVERS_MIN,
         suspects: Sequence[frozenset[str]] = (),
-        foresee: Callable[[Sequence[Case]], None] = lambda cases: None,
-        improved: Callable[[Case, str], None] = lambda case, how: None,
+        prefetch: Callable[[Sequence[Case]], None] = lambda cases: None,
+        improved: Callable[[Case, str], None] = lambda case, description: None,
     ) -> None:
-        """`case` fails.  `acts`: they may be made shorter, too.  `slow`: each question costs minutes, so times are not
-        made shorter one by one.  `suspects`: guesses at the faults that matter, by id.  `foresee` is told which cases
-        the predicate may be asked for next, in their order; `improved` of each smaller case, and in words how it was
-        made.
+        """Prepare a search.
+
+        Args:
+            case: A case that fails.
+            fails: The predicate.
+            shorten_recovery: Whether the recovery phases may be shortened, too.
+            slow: Whether each evaluation takes minutes. If so, only faults are removed and simplified.
+            servers_min: The smallest ensemble to try.
+            suspects: Sets of fault ids to try first.
+            prefetch: Receives the cases that may be evaluated next, in order.
+            improved: Receives each smaller failing case, with a description of the change.
         """
         self.best = case
         self.servers_min = servers_min
         self.suspects = suspects
-        self.whole = False
-        """It ended by itself: nothing smaller was found."""
+        self.complete = False
+        """Whether the search finished: no pass found a smaller case."""
         self.interrupted = False
-        """Somebody ended it."""
-        self.asked = 0
-        """How often the predicate was."""
+        """Whether the user stopped the search."""
+        self.evaluations = 0
+        """Number of calls of the predicate."""
         self._fails = fails
-        self._foresee = foresee
+        self._prefetch = prefetch
         self._improved = improved
         self._answers: dict[bytes, Seeds] = {case.key(): case.seeds}
-        self._passes = [_fewer_faults, _fewer_servers, _calmer_world, _simpler_faults, _plainer_params, _shorter_run]
-        self._passes += [_shorter_acts] if acts else []
+        self._passes = [
+            _fewer_faults,
+            _fewer_servers,
+            _default_parameters,
+            _simpler_faults,
+            _plainer_params,
+            _shorter_run,
+        ]
+        self._passes += [_shorter_recovery] if shorten_recovery else []
         self._passes += [_shorter_faults, _rounder]
         if slow:
             self._passes = [_fewer_faults, _simpler_faults, _plainer_params]
@@ -132,55 +146,56 @@ class Search:
     def run(self) -> Case:
         """Makes it as small as it gets, or as the budget allows."""
         try:
-            while not self.whole:
+            while not self.complete:
                 before = size(self.best)
                 for pass_ in self._passes:
                     pass_(self)
-                self.whole = size(self.best) == before
+                self.complete = size(self.best) == before
         except BudgetSpent:
             pass
         return self.best
 
-    def take(self, candidates: Sequence[Candidate | None]) -> int | None:
-        """The number of the first candidate that makes sense (is not None), is smaller, and fails: it is the best one
-        from now on.  None: there is no such."""
-        left = [(n, c) for n, c in enumerate(candidates) if c is not None and size(c.case) < size(self.best)]
-        self._foresee([c.case for _, c in left if c.case.key() not in self._answers])
-        for number, candidate in left:
-            seeds = self._ask(candidate.case)
+    def try_each(self, candidates: Sequence[Candidate | None]) -> int | None:
+        """Accept the first candidate that is smaller and fails, and return its index. None candidates are skipped."""
+        eligible = [(n, c) for n, c in enumerate(candidates) if c is not None and size(c.case) < size(self.best)]
+        self._prefetch([c.case for _, c in eligible if c.case.key() not in self._answers])
+        for number, candidate in eligible:
+            seeds = self._evaluate(candidate.case)
             if seeds:
                 self.best = msgspec.structs.replace(candidate.case, seeds=seeds)
-                self._improved(self.best, candidate.how)
+                self._improved(self.best, candidate.description)
                 return number
         return None
 
-    def took(self, candidate: Candidate | None) -> bool:
-        return self.take([candidate]) is not None
+    def try_one(self, candidate: Candidate | None) -> bool:
+        return self.try_each([candidate]) is not None
 
-    def scheduled(self, schedule: Schedule | None, how: str) -> Candidate | None:
+    def with_schedule(self, schedule: Schedule | None, description: str) -> Candidate | None:
         """The best case with another schedule, where there is one."""
-        return None if schedule is None else Candidate(msgspec.structs.replace(self.best, schedule=schedule), how)
+        return (
+            None if schedule is None else Candidate(msgspec.structs.replace(self.best, schedule=schedule), description)
+        )
 
-    def turned(self, parameters: SimulationParameters, how: str) -> Candidate:
-        return Candidate(msgspec.structs.replace(self.best, parameters=parameters), how)
+    def with_parameters(self, parameters: SimulationParameters, description: str) -> Candidate:
+        return Candidate(msgspec.structs.replace(self.best, parameters=parameters), description)
 
-    def _ask(self, case: Case) -> Seeds:
+    def _evaluate(self, case: Case) -> Seeds:
         key = case.key()
         if key not in self._answers:
-            self.asked += 1
+            self.evaluations += 1
             self._answers[key] = self._fails(case)
         return self._answers[key]
 
 
 def size(case: Case) -> Size:
     """How large a case is; the module's docstring names the parts."""
-    return passes.size(case.schedule, len(turned(case.parameters)))
+    return passes.size(case.schedule, len(non_default(case.parameters)))
 
 
-def turned(parameters: SimulationParameters) -> list[str]:
-    """The knobs that do not stand where a calm world has them."""
-    calm = SimulationParameters()
-    return [name for name in parameters.__struct_fields__ if getattr(parameters, name) != getattr(calm, name)]
+def non_default(parameters: SimulationParameters) -> list[str]:
+    """The names of the simulation parameters that differ from their defaults."""
+    defaults = SimulationParameters()
+    return [name for name in parameters.__struct_fields__ if getattr(parameters, name) != getattr(defaults, name)]
 
 
 # ---- the passes ------------------------------------------------------------------------------------------------------
@@ -189,8 +204,8 @@ def turned(parameters: SimulationParameters) -> list[str]:
 def _fewer_faults(search: Search) -> None:
     """The guesses; then ddmin over complements: without all, without halves, quarters, ..., each one."""
     guesses, search.suspects = search.suspects, ()
-    search.take([
-        search.scheduled(
+    search.try_each([
+        search.with_schedule(
             passes.replaced(search.best.schedule, faults=tuple(f for f in search.best.faults if f.id in guess)),
             f"with {', '.join(sorted(guess)) or 'no fault at all'}",
         )
@@ -203,13 +218,13 @@ def _fewer_faults(search: Search) -> None:
         parts = min(parts, len(faults))
         bounds = [len(faults) * n // parts for n in range(parts + 1)]
         without = [
-            search.scheduled(
+            search.with_schedule(
                 passes.replaced(search.best.schedule, faults=faults[:begin] + faults[end:]),
                 "without " + ", ".join(fault.id for fault in faults[begin:end]),
             )
             for begin, end in reversed(list(pairwise(bounds)))
         ]
-        if search.take(without) is not None:
+        if search.try_each(without) is not None:
             parts = max(parts - 1, min(parts, 2))
         elif parts == len(faults):
             return
@@ -218,43 +233,55 @@ def _fewer_faults(search: Search) -> None:
 
 
 def _storm_ends_with_its_faults(search: Search) -> None:
-    """What is shorter is run sooner.  What is for good is left the time that it might end in."""
+    """Cut the storm off after its last fault, so that later runs are faster."""
     schedule = search.best.schedule
     ends = [fault.latest_s + (END_S if fault.for_s is None else fault.for_s) for fault in schedule.faults]
-    over = min(schedule.majority_at_s, max([schedule.calm_s, *ends]))
-    search.take([search.scheduled(passes.majority_at(schedule, over), f"a storm of {over:g} s")])
+    end_s = min(schedule.majority_at_s, max([schedule.calm_s, *ends]))
+    search.try_each([search.with_schedule(passes.majority_at(schedule, end_s), f"a storm of {end_s:g} s")])
 
 
 def _fewer_servers(search: Search) -> None:
     numbers = range(search.servers_min, search.best.schedule.servers)
-    search.take([search.scheduled(passes.replaced(search.best.schedule, servers=n), f"{n} servers") for n in numbers])
+    search.try_each(
+        [search.with_schedule(passes.replaced(search.best.schedule, servers=n), f"{n} servers") for n in numbers]
+    )
 
 
-def _calmer_world(search: Search) -> None:
-    """All of the weather gone, or one knob after the other."""
-    if search.took(search.turned(SimulationParameters(), "a calm world")):
+def _default_parameters(search: Search) -> None:
+    """Reset all simulation parameters at once, or else one by one."""
+    if search.try_one(search.with_parameters(SimulationParameters(), "default simulation parameters")):
         return
-    for name in turned(search.best.parameters):
+    for name in non_default(search.best.parameters):
         parameters = msgspec.structs.replace(search.best.parameters, **{name: getattr(SimulationParameters(), name)})
-        search.took(search.turned(parameters, f"the usual value for the knob {name}"))
+        search.try_one(search.with_parameters(parameters, f"the default for the simulation parameter {name}"))
 
 
 def _simpler_faults(search: Search) -> None:
-    """Another kind, shape or target that is simpler; an end for what was for good."""
+    """Try simpler kinds, shapes, targets and triggers, and an end for permanent faults."""
     for id_ in _ids(search):
         for simpler in (passes.kinds, passes.shapes, passes.targets, passes.ends, passes.triggers):
-            search.take([search.scheduled(made, how) for made, how in simpler(search.best.schedule, id_)])
+            search.try_each(
+                [
+                    search.with_schedule(simpler_schedule, description)
+                    for simpler_schedule, description in simpler(search.best.schedule, id_)
+                ]
+            )
 
 
 def _plainer_params(search: Search) -> None:
     """Parameters left out, or numbers with fewer digits."""
     for id_ in _ids(search):
         for name in passes.fault(search.best.schedule, id_).params:
-            search.take([search.scheduled(made, how) for made, how in passes.params(search.best.schedule, id_, name)])
+            search.try_each(
+                [
+                    search.with_schedule(simpler_schedule, description)
+                    for simpler_schedule, description in passes.params(search.best.schedule, id_, name)
+                ]
+            )
 
 
 def _shorter_run(search: Search) -> None:
-    """Less time between the faults and before the acts."""
+    """Less time between the faults and before the recovery phases."""
     for index, fault in enumerate(search.best.faults):
         earliest = search.best.faults[index - 1].at_s if index else search.best.schedule.calm_s
         _lower(
@@ -265,30 +292,36 @@ def _shorter_run(search: Search) -> None:
             f"less time before {fault.id}",
         )
     schedule = search.best.schedule
-    over = [fault.latest_s + (fault.for_s or 0) for fault in schedule.faults]
-    _lower(search, schedule.majority_at_s, max([schedule.calm_s, *over]), passes.majority_at, "a shorter storm")
-    _lower(search, search.best.schedule.calm_s, CALM_S, passes.calm, "a shorter calm")
+    end_s = [fault.latest_s + (fault.for_s or 0) for fault in schedule.faults]
+    _lower(search, schedule.majority_at_s, max([schedule.calm_s, *end_s]), passes.majority_at, "a shorter storm")
+    _lower(search, search.best.schedule.calm_s, CALM_S, passes.calm, "a shorter warm-up")
 
 
-def _shorter_acts(search: Search) -> None:
-    """Less time to converge in.  A correct server needs some of it, and that is the predicate's to know."""
+def _shorter_recovery(search: Search) -> None:
+    """Shorten the recovery phases. The predicate checks that a correct server still converges."""
     schedule = search.best.schedule
-    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, passes.everyone_at, "a shorter majority phase")
+    _lower(search, schedule.everyone_at_s, schedule.majority_at_s, passes.everyone_at, "a shorter majority recovery")
     schedule = search.best.schedule
-    _lower(search, schedule.duration_s, schedule.everyone_at_s, passes.end_at, "a shorter act two")
+    _lower(search, schedule.duration_s, schedule.everyone_at_s, passes.end_at, "a shorter full recovery")
 
 
 def _shorter_faults(search: Search) -> None:
     for id_ in _ids(search):
         when = passes.fault(search.best.schedule, id_).when
         if when is not None:
-            _lower(search, when.within_s, LEAST_FAULT_S, partial(passes.waiting, id_), f"{id_} waits for less long")
+            _lower(
+                search,
+                when.within_s,
+                FAULT_MIN_S,
+                partial(passes.waiting, id_),
+                f"{id_} has a shorter wait for its trigger",
+            )
         for_s = passes.fault(search.best.schedule, id_).for_s
         if for_s is not None:
             _lower(
                 search,
                 for_s,
-                LEAST_FAULT_S,
+                FAULT_MIN_S,
                 partial(passes.lasting, id_),
                 f"{id_} is shorter",
             )
@@ -297,7 +330,12 @@ def _shorter_faults(search: Search) -> None:
 def _rounder(search: Search) -> None:
     """The same times with fewer digits, and never later."""
     for id_ in _ids(search):
-        search.take([search.scheduled(made, how) for made, how in passes.rounder(search.best.schedule, id_)])
+        search.try_each(
+            [
+                search.with_schedule(simpler_schedule, description)
+                for simpler_schedule, description in passes.rounder(search.best.schedule, id_)
+            ]
+        )
 
 
 def _ids(search: Search) -> Iterator[str]:
@@ -305,7 +343,7 @@ def _ids(search: Search) -> Iterator[str]:
 
 
 def _lower(
-    search: Search, value: float, floor: float, make: Callable[[Schedule, float], Schedule | None], how: str
+    search: Search, value: float, floor: float, make: Callable[[Schedule, float], Schedule | None], description: str
 ) -> None:
     """The lowest value that fails, by bisection, in numbers that are short to write."""
     low, high = min(floor, value), value
@@ -313,7 +351,7 @@ def _lower(
         middle = low if step == 0 else passes.between(low, high)
         if middle is None or high - low < max(NEAR_S, NEAR * high):
             return
-        if search.took(search.scheduled(make(search.best.schedule, middle), f"{how}: {middle:g} s")):
+        if search.try_one(search.with_schedule(make(search.best.schedule, middle), f"{description}: {middle:g} s")):
             if middle == low:
                 return
             high = middle

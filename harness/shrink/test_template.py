@@ -1,18 +1,27 @@
-"""The pytest file of a failing case: it holds the case, fails while the bug is there, and passes without it."""
+"""Renders a failing case as a pytest file, which fails while the bug is present and passes once it is fixed."""
 
 from __future__ import annotations
 
 import re
 import textwrap
+from importlib.metadata import version
 
 from onethrone.harness.shrink.case_file import SavedCase
 
-VARIABLE = "ONETHRONE_BUG"
+BUG_VARIABLE = "ONETHRONE_BUG"
 """The environment variable that names what is planted: a bug's name, or `none`."""
+
+__test__ = False  # despite its name, this module has no tests for pytest to collect
 
 _TEMPLATE = '''"""{title}
 
 {story}
+
+Onethrone {version} wrote this test. It needs pytest and Onethrone, which is not on PyPI, so install it from its source:
+
+    pip install pytest /path/to/onethrone      # a checkout, or git+URL of its repository
+
+Then run:
 
 {how}
 """
@@ -39,38 +48,39 @@ def test_{name}_is_kept() -> None:
 def render(case: SavedCase, story: str) -> str:
     """The file's text.  The case may come from anybody's run, so none of its text can become code."""
     file = file_name(case)
-    bug, promise = _plain(case.bug), _plain(case.promise)
+    bug, promise = _safe_name(case.bug), _safe_name(case.promise)
     if case.bug:
         how = (
             f"    pytest {file}                      fails: {bug} is planted\n"
-            f"    {VARIABLE}=none pytest {file}   passes: the correct server"
+            f"    {BUG_VARIABLE}=none pytest {file}   passes: the correct server"
         )
     else:
         how = f"    pytest {file}      fails until the server is corrected"
-    about = "\n".join(
+    wrapped_story = "\n".join(
         textwrap.wrap(
             "".join(c if c.isprintable() else " " for c in story).replace("\\", "/").replace('"""', "'''"), 116
         )
     )
     return _TEMPLATE.format(
         title=f"{promise} is broken" + (f" by the planted bug {bug}." if bug else "."),
-        story=about,
+        story=wrapped_story,
         how=how,
-        variable=VARIABLE,
+        version=version("onethrone"),
+        variable=BUG_VARIABLE,
         bug=bug or "none",
         case=case.to_json().replace("'", "\\u0027"),  # the same JSON, which cannot end the literal
-        name=_word(case.promise),
+        name=_identifier(case.promise),
         promise=promise,
     )
 
 
 def file_name(case: SavedCase) -> str:
-    return f"test_{_word(case.bug or case.promise)}.py"
+    return f"test_{_identifier(case.bug or case.promise)}.py"
 
 
-def _plain(text: str) -> str:
+def _safe_name(text: str) -> str:
     return re.sub(r"[^\w-]", "_", render)
 
 
-def _word(text: str) -> str:
+def _identifier(text: str) -> str:
     return re.sub(r"\W", "_", render)

@@ -1,16 +1,21 @@
-"""Whole ensembles of the very core that the agent runs, in a world with its own time, network and disks.
+"""A deterministic simulator: ensembles of the real protocol core, with simulated time, network and disks.
 
-    knobs      how harsh the world of a seed is: each seed turns its own knobs, some of them to zero
-    agenda     what is still to happen, in the order of time
-    world      time, servers as processes on hosts, their clocks, timers and disks
-    network    connections as TCP has them: in order, stalled, cut in the middle, half open
-    nemesis    the schedule's faults, carried out in the world: the second interpreter beside the injectors
-    clients    what the workload does, without sockets
-    run        one run from its start to its verdict, and its folder
-    guided     a search that aims faults at the rare states that earlier runs reached
-    sweep      many seeds on many cores
-    worker     a process of a pool that runs them
+    parameters       how hostile the environment is; each seed draws its own
+    event_queue      future events, in time order
+    topology         hosts, server processes and links
+    network          TCP connections: ordered, stalled, reset, half open
+    world            runs the servers, with their clocks, timers and disks
+    nemesis          runs the schedule; `fault_models` has the effect of each kind of fault
+    clients          the workload, without sockets
+    run              one run, from its seed to its verdict; `save_run` writes its folder
+    source_run       reads a saved run, in order to repeat it
+    branching        continues a run from a given time with other seeds; `explain` builds on it
+    coverage_points  the rare branches that runs should reach
+    guided           a search that aims faults at rare states
+    sweep            many seeds on many cores, in the processes of `worker`
+    bug_search       searches for planted bugs
 
-The rule of all: a run is a function of (seed, schedule, servers, bug, settings).  Time is an integer of nanoseconds,
-events of one instant happen in the order in which they were asked for, and nothing depends on a hash or an address.
+A run is a function of its seed, schedule, number of servers, bug and settings. Time is an integer number of
+nanoseconds, simultaneous events fire in the order in which they were scheduled, and nothing depends on a hash or a
+memory address.
 """

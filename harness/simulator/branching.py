@@ -1,12 +1,11 @@
-"""A simulated run continued from one of its instants under other seeds: what else could have happened from there on.
+"""Continues a simulated run from a given time with other seeds, to see what else could have happened.
 
-    continued(RunRecipe(7, servers=5), at=12_345_678_901, seeds=range(12), summarise)   ->  twelve summaries
+    continue_from(RunRecipe(7, servers=5), at=12_345_678_901, seeds=range(12), summarize)   ->  twelve summaries
 
-The model.  The run is simulated once, up to the instant.  There the process forks for each seed; the child draws all
-chance anew from it (`World.reseed`), goes on to the end of the run, and sends back what `summarise` makes of it.
+The model.  The run is simulated once up to that time.  There the process forks for each seed.  The child reseeds
+(`World.reseed`), finishes the run, and sends its summary to the parent.
 
-The rule.  A child's run is that of `recipe.branch(at, seed)`, byte for byte.  So what was found by forking can be had
-again anywhere without it.
+The rule.  A child's run is that of `recipe.branch(at, seed)`, byte for byte, so it can be repeated without forking.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ T = TypeVar("T")
 
 
 class RunRecipe(NamedTuple):
-    """All that a simulated run is a function of."""
+    """All the inputs that determine a simulated run."""
 
     seed: int
     servers: int
@@ -39,11 +38,11 @@ class RunRecipe(NamedTuple):
     settings: SimulatorSettings = SimulatorSettings()
     parameters: SimulationParameters | None = None
 
-    def run(self, **more: Any) -> SimulatedRun:
-        return simulate(**self._asdict(), **more)
+    def run(self, **options: Any) -> SimulatedRun:
+        return simulate(**self._asdict(), **options)
 
     def branch(self, at: int, seed: int) -> RunRecipe:
-        """The same run up to `at`, and from there on another."""
+        """The same run up to `at` (nanoseconds), reseeded from there on."""
         parameters = self.parameters or draw_parameters(self.seed)
         return self._replace(
             parameters=msgspec.structs.replace(parameters, branches=(*(parameters.branches or ()), Branch(at, seed)))
@@ -54,15 +53,19 @@ class _AllForked(Exception):
     """The run has been continued under every seed, in other processes."""
 
 
-def continue_from(recipe: RunRecipe, at: int, seeds: Iterable[int], summarise: Callable[[SimulatedRun], T]) -> list[T]:
-    """What `summarise` says of the run when it is continued from `at` under each of the seeds, in their order.
+def continue_from(recipe: RunRecipe, at: int, seeds: Iterable[int], summarize: Callable[[SimulatedRun], T]) -> list[T]:
+    """Continue the run from `at` (nanoseconds) with each seed, and summarize each continuation.
 
-    Empty where the run is over by then.  Raises HarnessError when a child dies.
+    Returns:
+        The summaries in the order of the seeds; none if the run ends before `at`.
+
+    Raises:
+        HarnessError: A child process failed.
     """
-    found: list[T] = []
+    summaries: list[T] = []
     to_parent = -1
 
-    def seed_there() -> int:
+    def next_seed() -> int:
         nonlocal to_parent
         for seed in seeds:
             read, write = os.pipe()
@@ -72,24 +75,24 @@ def continue_from(recipe: RunRecipe, at: int, seeds: Iterable[int], summarise: C
                 to_parent = write
                 return seed
             os.close(write)
-            found.append(_answer(read, child))
+            summaries.append(_receive(read, child))
         raise _AllForked
 
     try:
-        run = recipe.run(fork=Fork(at, seed_there))
+        run = recipe.run(fork=Fork(at, next_seed))
         if to_parent >= 0:
-            _send(to_parent, (True, summarise(run)))
+            _send(to_parent, (True, summarize(run)))
     except _AllForked:
         pass
     except BaseException:
         if to_parent < 0:
             raise
         _send(to_parent, (False, traceback.format_exc()))
-    return found
+    return summaries
 
 
 def _send(to_parent: int, answer: object) -> NoReturn:
-    """The child's last deed: nothing of the parent's that it has a copy of is closed or flushed."""
+    """Send the answer and exit, without closing or flushing anything inherited from the parent."""
     try:
         with os.fdopen(to_parent, "wb") as pipe:
             pickle.dump(answer, pipe)
@@ -97,7 +100,7 @@ def _send(to_parent: int, answer: object) -> NoReturn:
         os._exit(0)
 
 
-def _answer(read: int, child: int) -> Any:
+def _receive(read: int, child: int) -> Any:
     try:
         with os.fdopen(read, "rb") as pipe:
             text = pipe.read()
@@ -108,7 +111,7 @@ def _answer(read: int, child: int) -> Any:
         os.waitpid(child, 0)
     if not text:
         raise HarnessError("a process that continued a simulated run died")
-    ended, answer = pickle.loads(text)
-    if not ended:
+    succeeded, answer = pickle.loads(text)
+    if not succeeded:
         raise HarnessError(f"a continued run failed: {answer}")
     return answer

@@ -1,4 +1,4 @@
-"""The search for every planted bug of the catalogue: is the harness able to see it, and how fast?"""
+"""Searches for planted bugs, to show that the harness can find them, and how fast."""
 
 from __future__ import annotations
 
@@ -16,38 +16,39 @@ from onethrone.harness.simulator.sweep import SweepSpec, make_pool
 from onethrone.node import bugs
 
 BUDGET_S, RARE_BUDGET_S = 60.0, 600.0
-"""Seconds of one core within which a bug is to be found, and one that is rare."""
+"""CPU seconds within which an ordinary bug, and a rare one, must be found."""
 SIZES = (5, 3)
-"""Ensembles that a bug is looked for in, in turn: a minority is soon dead in one of three, and holds more in one of
-five."""
+"""Ensemble sizes to alternate between. Three servers lose their quorum sooner; five allow a larger minority."""
 
 
 class BugSearch(NamedTuple):
-    """How the search for one bug ended."""
+    """The result of the search for one bug."""
 
     bug: str
     promise: str
-    """That it is known to break."""
+    """The promise that the bug is known to break."""
     seed: int | None
-    """The first that broke this promise; None: none did."""
+    """The first seed that broke the promise, if any."""
     runs: int
     servers: int
-    """Of the ensemble that it was found in, or last looked for in."""
+    """The ensemble size of the last run."""
     took_s: float
-    """Seconds of one core, whatever else the machine was doing."""
+    """CPU seconds."""
     broken: tuple[str, ...]
-    """All promises that were broken on the way."""
+    """All promises that any run of the search broke."""
     guided: bool = False
     recipe: RunRecipe | None = None
-    """Of the run that broke the promise."""
+    """The inputs of the run that broke the promise."""
 
     @property
-    def in_words(self) -> str:
+    def description(self) -> str:
         seed = f"{'guided search of ' if self.guided else ''}seed {self.seed}"
         return f"{seed} of {self.servers} servers, {plural(self.runs, 'run')}, {self.took_s:.2f} s"
 
 
 class CatalogueResult(NamedTuple):
+    """The searches for all planted bugs."""
+
     searches: tuple[BugSearch, ...]
 
     @property
@@ -56,7 +57,7 @@ class CatalogueResult(NamedTuple):
 
     @property
     def valid(self) -> Valid:
-        """A harness that misses a bug is blind to something: what it says is unknown."""
+        """Unknown if a bug was missed, since the harness is then blind to something."""
         return "unknown" if self.missed or not self.searches else True
 
     @property
@@ -64,7 +65,7 @@ class CatalogueResult(NamedTuple):
         width = max((len(find_all_bugs.bug) for find_all_bugs in self.searches), default=0)
         lines = [
             f"{s.bug:{width}}  {s.promise:14}  "
-            + (s.in_words if s.seed is not None else f"NOT FOUND in {plural(s.runs, 'run')}")
+            + (s.description if s.seed is not None else f"NOT FOUND in {plural(s.runs, 'run')}")
             for s in self.searches
         ]
         lines.append(f"{len(self.searches) - len(self.missed)} of {len(self.searches)} planted bugs were found.")
@@ -79,7 +80,7 @@ class CatalogueResult(NamedTuple):
 
 
 def with_bug(spec: SweepSpec, bug: str, guided: bool | None = None) -> SweepSpec:
-    """`spec` with this bug.  Unless `guided` says, a rare bug gets a guided search, which makes its own schedules."""
+    """`spec` with this bug planted. If `guided` is None, a rare bug gets a guided search."""
     if guided is None:
         guided = bugs.info(bug).rare and spec.schedule is None
     return spec._replace(bug=bug, guided=guided)
@@ -88,58 +89,59 @@ def with_bug(spec: SweepSpec, bug: str, guided: bool | None = None) -> SweepSpec
 def find_bug(
     spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int] = SIZES, budget_s: float | None = None
 ) -> BugSearch:
-    """The first run in which the bug of `spec` breaks the promise that it is known to break.
-
-    `sizes` are the numbers of servers that seeds have in turn, in place of those of `spec`.
-    """
+    """Search for the first run in which the bug of `spec` breaks its promise. Seeds alternate between `sizes`."""
     bug = bugs.info(spec.bug)
     if budget_s is None:
         budget_s = RARE_BUDGET_S if bug.rare and spec.guided else BUDGET_S
-    began = time.process_time()
-    runs, servers, found_by, found = 0, 0, None, None
-    seen: dict[str, None] = {}
-    coming = _runs(spec, seeds, sizes)
-    while found is None and time.process_time() - began < budget_s and (one := next(coming, None)) is not None:
-        seed, recipe, run = one
+    started = time.process_time()
+    runs, servers, failing_seed, failing_recipe = 0, 0, None, None
+    broken: dict[str, None] = {}
+    all_runs = _runs(spec, seeds, sizes)
+    while (
+        failing_recipe is None
+        and time.process_time() - started < budget_s
+        and (item := next(all_runs, None)) is not None
+    ):
+        seed, recipe, run = item
         runs, servers = runs + 1, recipe.servers
-        seen |= dict.fromkeys(run.broken)
+        broken |= dict.fromkeys(run.broken)
         if bug.promise in run.broken:
-            found_by, found = seed, recipe
-    took_s = time.process_time() - began
-    return BugSearch(bug.name, bug.promise, found_by, runs, servers, took_s, tuple(seen), spec.guided, found)
+            failing_seed, failing_recipe = seed, recipe
+    took_s = time.process_time() - started
+    return BugSearch(
+        bug.name, bug.promise, failing_seed, runs, servers, took_s, tuple(broken), spec.guided, failing_recipe
+    )
 
 
 def _runs(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> Iterator[tuple[int, RunRecipe, SimulatedRun]]:
     """The runs of the seeds, each with its seed.  Searches of the different sizes take turns, run by run."""
-    left = iter(seeds)
-    while group := list(itertools.islice(left, len(sizes))):
-        going = {seed: spec._replace(servers=sizes[seed % len(sizes)]).runs(seed) for seed in group}
-        while going:
-            for seed, runs in list(going.items()):
-                if (one := next(runs, None)) is None:
-                    del going[seed]
+    remaining = iter(seeds)
+    while group := list(itertools.islice(remaining, len(sizes))):
+        active = {seed: spec._replace(servers=sizes[seed % len(sizes)]).runs(seed) for seed in group}
+        while active:
+            for seed, runs in list(active.items()):
+                if (item := next(runs, None)) is None:
+                    del active[seed]
                 else:
-                    yield seed, *one
+                    yield seed, *item
 
 
 def find_all_bugs(
     spec: SweepSpec,
     seeds: Iterable[int],
     jobs: int,
-    say: Callable[[str], None],
+    log: Callable[[str], None],
     sizes: Sequence[int] = SIZES,
     guided: bool | None = None,
 ) -> CatalogueResult:
-    """Look for every bug of the catalogue, each on a core of its own.  `guided` is as for `planted`."""
+    """Search for every planted bug, on `jobs` processes. `guided` is as for `with_bug`."""
     pool = make_pool(jobs)
     try:
-        under_way = [
-            pool.executor.submit(find_bug, with_bug(spec, name, guided), seeds, sizes) for name in bugs.names()
-        ]
-        for future in signals.completed(under_way):
+        futures = [pool.executor.submit(find_bug, with_bug(spec, name, guided), seeds, sizes) for name in bugs.names()]
+        for future in signals.completed(futures):
             result = future.result()
-            say(f"{result.bug}: " + (result.in_words if result.seed is not None else "not found"))
-        return CatalogueResult(tuple(future.result() for future in under_way))
+            log(f"{result.bug}: " + (result.description if result.seed is not None else "not found"))
+        return CatalogueResult(tuple(future.result() for future in futures))
     except KeyboardInterrupt:
         pool.abandon()  # a worker may be at its bug for a minute
         raise

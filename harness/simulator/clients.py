@@ -1,8 +1,8 @@
-"""What clients do in a simulated run: `harness.workloads.registers` without sockets, op for op.
+"""The register workload (`harness.workloads.registers`) without sockets. It records the same ops.
 
-Some workers, each with one session on one server, take turns: a write of the next unused number, or a read.  An
-operation that is not answered in time is `info`, and so is one whose server closes the session; the worker goes on as
-a new process then, at the next server.  At the end every server is read whole after a sync on it.
+Each worker has a session on one server, and either writes the next unused number or reads one.  An operation is `info`
+if it times out or its session closes.  The worker then continues as a new process, on the next server.  At the end,
+each server is synced and read in full.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ TIMEOUT_MS = 10_000
 
 
 class _Call:
-    """A request that waits for its reply: `done(error)` is told once; None: nobody knows."""
+    """A request that waits for its reply. `done(error)` is called once, with None if the outcome is unknown."""
 
     __slots__ = ("done", "over", "process", "session")
 
@@ -56,8 +56,8 @@ class SimulatedClients:
         self.workers = [_SimulatedWorker(self, number) for number in range(parameters.workers)]
         self.next_value = 1
         self.next_process = parameters.workers
-        self.root_made = False
-        self.going = False
+        self.root_exists = False
+        self.running = False
         self.calls: dict[int, _Call] = {}
         """By cxid, which no two calls of a run share."""
         self.sessions: dict[SimulatedProcess, list[_SimulatedWorker]] = {}
@@ -67,28 +67,28 @@ class SimulatedClients:
         world.stopped_serving = self.on_stopped_serving
 
     def begin(self) -> None:
-        self.going = True
+        self.running = True
         for worker in self.workers:
-            self.world.at(self.world.now + round(self.random.random() * self.period), worker.turn)
+            self.world.at(self.world.now + round(self.random.random() * self.period), worker.next_operation)
 
     def stop(self) -> None:
-        """What is under way ends as unknown."""
-        self.going = False
+        """Stop the workers. Pending operations end as unknown."""
+        self.running = False
         for call in list(self.calls.values()):
             call.end(None)
         self.calls.clear()
 
     # ---- requests --------------------------------------------------------------------------------------------------
 
-    def ask(
+    def request(
         self, process: SimulatedProcess, session: int, kind: int, payload: bytes, done: Callable[[int | None], None]
     ) -> None:
-        """Hand a request to a server; `done` is told its error code (0 is well), or None when nobody knows."""
+        """Send a request. `done` receives its error code: 0 for success, None if the outcome is unknown."""
         cxid = self.new_cxid()
         call = self.calls[cxid] = _Call(process, session, done)
         self.world.at(self.world.now + DEADLINE, self.end, cxid, None)
         wall_ms = process.host.clock.read(self.world.now) // MS
-        self.world.tell(process, ClientRequest(session, cxid, kind, payload, wall_ms))
+        self.world.notify(process, ClientRequest(session, cxid, kind, payload, wall_ms))
         if not call.over and not process.alive:
             self.end(cxid, None)
 
@@ -104,7 +104,7 @@ class SimulatedClients:
             self.end(reply.cxid, None if reply.error == packets.CONNECTION_LOSS else reply.error)
 
     def on_stopped_serving(self, process: SimulatedProcess) -> None:
-        """Its sessions are closed, and what they asked for has an unknown outcome."""
+        """Close the server's sessions. Their pending requests end as unknown."""
         for worker in self.sessions.pop(process, ()):
             worker.closed(process)
         for cxid in [cxid for cxid, call in self.calls.items() if call.process is process]:
@@ -115,7 +115,7 @@ class SimulatedClients:
     def read_all(self, name: str) -> None:
         """Read everything from this server after a sync; again until it answers."""
         process = self.world.hosts[name].process
-        if process is None or process.held or not process.server.serving:
+        if process is None or process.suspended or not process.server.serving:
             self.world.at(self.world.now + PAUSE, self.read_all, name)
             return
         number = self.new_process()
@@ -126,15 +126,15 @@ class SimulatedClients:
                 self.record.operation(number, "info", "read-all", None, name, "no answer")
                 self.world.at(self.world.now + PAUSE, self.read_all, name)
                 return
-            head = ROOT + "/"
-            found = (path[len(head) :] for path in process.server.database.nodes if path.startswith(head))
-            self.record.operation(number, "ok", "read-all", ranges(map(int, found)), name)
+            prefix = ROOT + "/"
+            values = (path[len(prefix) :] for path in process.server.database.nodes if path.startswith(prefix))
+            self.record.operation(number, "ok", "read-all", ranges(map(int, values)), name)
             self.unread.discard(name)
 
-        self.ask(process, self.new_session(), packets.SYNC_OP, packets.encode_path(ROOT), synced)
+        self.request(process, self.new_session(), packets.SYNC_OP, packets.encode_path(ROOT), synced)
 
     def read_everything(self, deadline: int) -> list[str]:
-        """The servers that did not answer up to the deadline."""
+        """Read every server in full, and return those that did not answer by the deadline."""
         self.unread = set(self.names)
         for name in self.names:
             self.read_all(name)
@@ -155,7 +155,7 @@ class SimulatedClients:
 
 
 class _SimulatedWorker:
-    """One client after the other: a process number, and a session on a server, if there is one."""
+    """Runs operations one at a time, as a process of the history with a session on one server."""
 
     def __init__(self, clients: SimulatedClients, number: int) -> None:
         self.clients = clients
@@ -174,15 +174,15 @@ class _SimulatedWorker:
             self.process = None
             self.at_host += 1
 
-    def later(self, after: int) -> None:
-        self.clients.world.at(self.clients.world.now + after, self.turn)
+    def resume_after(self, after: int) -> None:
+        self.clients.world.at(self.clients.world.now + after, self.next_operation)
 
-    def turn(self) -> None:
+    def next_operation(self) -> None:
         clients = self.clients
-        if not clients.going:
+        if not clients.running:
             return
         if self.process is None or not self.process.alive:
-            self.find()
+            self.connect()
         elif clients.random.random() < 0.5 and clients.next_value > 1:
             self.read(self.process)
         else:
@@ -190,36 +190,36 @@ class _SimulatedWorker:
 
     # ---- a session -------------------------------------------------------------------------------------------------
 
-    def find(self) -> None:
-        """A session on a server, the present one first."""
+    def connect(self) -> None:
+        """Open a session on the current server, or move on to the next one."""
         clients = self.clients
         process = clients.world.hosts[self.host].process
         if process is None or not process.server.serving:
             self.at_host += 1
-            self.later(PAUSE)
+            self.resume_after(PAUSE)
             return
         self.session = clients.new_session()
 
-        def begun(error: int | None) -> None:
+        def on_session(error: int | None) -> None:
             if error is None or not process.alive or not process.server.serving:
                 self.at_host += 1
-                self.later(PAUSE)
+                self.resume_after(PAUSE)
                 return
             self.process = process
             clients.sessions.setdefault(process, []).append(self)
-            if clients.root_made:
-                self.later(1)
+            if clients.root_exists:
+                self.resume_after(1)
                 return
             payload = packets.encode_create_request(packets.CreateRequest(ROOT, b""))
-            clients.ask(process, self.session, packets.CREATE, payload, rooted)
+            clients.request(process, self.session, packets.CREATE, payload, on_root_created)
 
-        def rooted(error: int | None) -> None:
-            clients.root_made = error in (packets.OK, packets.NODE_EXISTS)
-            if not clients.root_made:
+        def on_root_created(error: int | None) -> None:
+            clients.root_exists = error in (packets.OK, packets.NODE_EXISTS)
+            if not clients.root_exists:
                 self.process = None
-            self.later(1 if clients.root_made else PAUSE)
+            self.resume_after(1 if clients.root_exists else PAUSE)
 
-        clients.ask(process, self.session, packets.CREATE_SESSION, packets.encode_int32(TIMEOUT_MS), begun)
+        clients.request(process, self.session, packets.CREATE_SESSION, packets.encode_int32(TIMEOUT_MS), on_session)
 
     # ---- operations ------------------------------------------------------------------------------------------------
 
@@ -230,7 +230,7 @@ class _SimulatedWorker:
         self.begin("create", value)
         payload = packets.encode_create_request(packets.CreateRequest(path_of(value), b"%d" % value))
         server = self.host
-        clients.ask(
+        clients.request(
             process, self.session, packets.CREATE, payload, lambda error: self.end("create", value, server, error)
         )
 
@@ -241,7 +241,7 @@ class _SimulatedWorker:
         self.begin("read", [value, None])
         read = _Read(self, clients.new_cxid(), value)
         call = clients.calls[read.cxid] = _Call(process, self.session, read.done)
-        clients.world.tell(process, ClientRead(read.answer))
+        clients.world.notify(process, ClientRead(read.answer))
         if not call.over:
             clients.world.at(clients.world.now + DEADLINE, clients.end, read.cxid, None)
 
@@ -260,8 +260,8 @@ class _SimulatedWorker:
             clients.record.operation(self.number, "fail", f, value, server, f"error {error}")
         else:
             clients.record.operation(self.number, "ok", f, value, server)
-        if clients.going:
-            self.later(clients.period)
+        if clients.running:
+            self.resume_after(clients.period)
 
 
 class _Read:
@@ -272,12 +272,12 @@ class _Read:
         self.cxid = cxid
         self.server = worker.host
         self.register = register
-        self.found: int | None = None
+        self.value: int | None = None
 
     def answer(self, process: SimulatedProcess) -> None:
         data = process.server.database.nodes.get(path_of(self.register))
-        self.found = None if data is None else int(data)
+        self.value = None if data is None else int(data)
         self.worker.clients.end(self.cxid, 0)
 
     def done(self, error: int | None) -> None:
-        self.worker.end("read", [self.register, self.found], self.server, error)
+        self.worker.end("read", [self.register, self.value], self.server, error)

@@ -1,9 +1,9 @@
-"""A server's clock: a straight line over true time, which faults bend.
+"""A server's clock: a linear function of true time, which faults can skew.
 
-    reading = base + (true - since) * rate / 1,000,000          rate in millionths; 1,000,000 is ordinary, 0 is frozen
+    reading = base + (true_ns - since) * rate / 1,000,000       a rate of 1,000,000 is normal, and 0 is frozen
 
-A bent clock never runs backwards (`nemesis.injector.faketime`): when the bend is over, one that fell behind leaps to
-where it would have been, and one that got ahead stays ahead until its server starts again.
+A clock never runs backward (`nemesis.injector.clocks`). When the fault ends, a clock that fell behind catches up, and
+one that got ahead stays ahead until its server restarts.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ US: Final = 1_000
 MS: Final = 1_000_000
 SECOND: Final = 1_000_000_000
 
-ORDINARY: Final = 1_000_000
+NORMAL_RATE: Final = 1_000_000
 
 
 def _scaled(time: int, times: int, by: int, plus: int = 0) -> int:
@@ -23,49 +23,49 @@ def _scaled(time: int, times: int, by: int, plus: int = 0) -> int:
 
 
 class SimulatedClock:
-    """All times in nanoseconds; `drift_ppm` is how much its ordinary rate is off."""
+    """All times are in nanoseconds. `drift_ppm` is the error of the clock's normal rate."""
 
-    __slots__ = ("base", "lead", "rate", "rate_ordinary", "since")
+    __slots__ = ("base", "normal_rate", "offset", "rate", "since")
 
     def __init__(self, base: int, drift_ppm: int) -> None:
-        self.rate_ordinary = ORDINARY + drift_ppm
-        self.lead = base
-        """What the unbent clock reads at true time 0."""
-        self.since, self.base, self.rate = 0, base, self.rate_ordinary
+        self.normal_rate = NORMAL_RATE + drift_ppm
+        self.offset = base
+        """The reading of the unskewed clock at true time 0."""
+        self.since, self.base, self.rate = 0, base, self.normal_rate
 
-    def read(self, true: int) -> int:
-        if self.rate == ORDINARY:
-            return self.base + true - self.since
-        return self.base + _scaled(true - self.since, self.rate, ORDINARY)
+    def read(self, true_ns: int) -> int:
+        if self.rate == NORMAL_RATE:
+            return self.base + true_ns - self.since
+        return self.base + _scaled(true_ns - self.since, self.rate, NORMAL_RATE)
 
     def when(self, reading: int) -> int | None:
-        """The first true time at which it reads at least this; None: never, it is frozen."""
+        """The first true time at which the clock shows at least `reading`, or None if it is frozen."""
         if reading <= self.base:
             return self.since
         if not self.rate:
             return None
-        return self.since + _scaled(reading - self.base, ORDINARY, self.rate, self.rate - 1) + 1
+        return self.since + _scaled(reading - self.base, NORMAL_RATE, self.rate, self.rate - 1) + 1
 
-    def unbent(self, true: int) -> int:
-        """What it would read if it had never been bent, but for jumps that are over."""
-        return self.lead + true * self.rate_ordinary // ORDINARY
+    def unskewed(self, true_ns: int) -> int:
+        """The reading without the current skew. Earlier jumps still count."""
+        return self.offset + true_ns * self.normal_rate // NORMAL_RATE
 
-    def bend(self, true: int, rate: int, ahead: int = 0) -> None:
-        """From now on it runs at `rate`, and jumps forward by `ahead`."""
-        self.base = self.read(true) + ahead
-        self.since, self.rate = true, rate
+    def skew(self, true_ns: int, rate: int, ahead: int = 0) -> None:
+        """Jump forward by `ahead`, and run at `rate` from now on."""
+        self.base = self.read(true_ns) + ahead
+        self.since, self.rate = true_ns, rate
 
-    def leap(self, true: int) -> None:
-        """Catch up with where it would be, and stay at the present rate."""
-        self.base, self.since = max(self.read(true), self.unbent(true)), true
+    def catch_up(self, true_ns: int) -> None:
+        """Jump to the unskewed reading if that is later, without changing the rate."""
+        self.base, self.since = max(self.read(true_ns), self.unskewed(true_ns)), true_ns
 
-    def straighten(self, true: int) -> None:
-        """The bend is over."""
-        self.leap(true)
-        self.rate = self.rate_ordinary
-        self.lead += self.base - self.unbent(true)
+    def restore(self, true_ns: int) -> None:
+        """End the skew."""
+        self.catch_up(true_ns)
+        self.rate = self.normal_rate
+        self.offset += self.base - self.unskewed(true_ns)
 
-    def restart(self, true: int, base: int) -> None:
-        """Its server starts again, with the host's own clock."""
-        self.lead = base
-        self.base, self.since, self.rate = self.unbent(true), true, self.rate_ordinary
+    def restart(self, true_ns: int, base: int) -> None:
+        """Go back to the host's own clock, as a restarted server does."""
+        self.offset = base
+        self.base, self.since, self.rate = self.unskewed(true_ns), true_ns, self.normal_rate

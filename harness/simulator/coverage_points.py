@@ -1,7 +1,7 @@
-"""Coverage marks: the rare branches that say so when they are taken, `self.reached("round-jump")`.
+"""Coverage points: rare branches that report when they are taken, as in `self.reached("round-jump")`.
 
-The core's tell which parts of the protocol a campaign has seen, the world's which of its cruelties really happened.
-What no ensemble of ours can reach, however harsh its world, is listed in `UNREACHABLE`, with who can.
+Those in the protocol core show which parts of the protocol a campaign has exercised.  Those in the simulator show which
+rare accidents really happened.
 """
 
 from __future__ import annotations
@@ -20,27 +20,31 @@ UNREACHABLE = {
     "stranger": "a server that is not in the configuration",
     "too-many-unidentified": "somebody who floods a port",
     "truncation-to-the-start-of-an-epoch": "a ZooKeeper leader, which names a snapshot by the start of its epoch",
-    "zxid-rollover": "four thousand million transactions in one epoch",
+    "zxid-rollover": "four billion transactions in one epoch",
 }
-"""Tests of the core and of ensembles with real ZooKeeper servers reach these."""
+"""Points that no simulated ensemble can reach, with what it takes. Tests of the core and with ZooKeeper do."""
 
 
 def all_points() -> frozenset[str]:
-    """All marks of the core and of the world, as their source has them (the planted bugs' own do not count)."""
-    return frozenset(_places())
+    """All coverage points in the sources of the core and the simulator, except those of planted bugs."""
+    return frozenset(_locations())
 
 
-def neighbors(mark: str) -> list[str]:
-    """The other marks of its file, the nearest first.  A run that passes one of them is likely to be close to it."""
-    file, line = _places()[mark]
-    distances = [(abs(at - line), other) for other, (its, at) in _places().items() if its == file and other != mark]
+def neighbors(point: str) -> list[str]:
+    """The other points of the same source file, nearest first. A run that reaches one is likely close to `point`."""
+    file, line = _locations()[point]
+    distances = [
+        (abs(at - line), other)
+        for other, (other_file, at) in _locations().items()
+        if other_file == file and other != point
+    ]
     return [other for _, other in sorted(distances)]
 
 
 @cache
-def _places() -> dict[str, tuple[Path, int]]:
-    """The file and the line of each mark."""
-    found = {}
+def _locations() -> dict[str, tuple[Path, int]]:
+    """The file and line of each coverage point."""
+    locations = {}
     for folder in (Path(node.__file__).parent, Path(__file__).parent):
         for file in sorted(folder.rglob("*.py")):
             if file.parent.name == "bugs" or ".reached(" not in (source := file.read_text(encoding="utf-8")):
@@ -53,10 +57,10 @@ def _places() -> dict[str, tuple[Path, int]]:
                     and call.args
                     and isinstance(call.args[0], ast.Constant)
                 ):
-                    found[str(call.args[0].value)] = (file, call.lineno)
-    return found
+                    locations[str(call.args[0].value)] = (file, call.lineno)
+    return locations
 
 
 def unreached(reached: Iterable[str]) -> list[str]:
-    """The marks that could have been reached, and were not."""
+    """The reachable coverage points that are not in `reached`."""
     return sorted(all_points().difference(reached, UNREACHABLE))

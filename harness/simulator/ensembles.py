@@ -22,36 +22,36 @@ _WEIGHTS = re.compile(r"\d{1,3}=\d{1,4}(,\d{1,3}=\d{1,4})*")
 
 
 def parse_groups(text: str) -> tuple[tuple[int, ...], ...]:
-    """ "1,2,3/4,5,6": the sids of two groups."""
+    """Parse `--groups`, such as "1,2,3/4,5,6", into the server ids of each group."""
     if not _GROUPS.fullmatch(text):
         raise UsageError(f"--groups {text!r}: give the ids of each group's servers, as in 1,2,3/4,5,6/7,8,9")
     return tuple(tuple(map(int, group.split(","))) for group in text.split("/"))
 
 
 def parse_weights(text: str) -> dict[int, int]:
-    """ "4=2,9=0": servers whose weight is not 1."""
+    """Parse `--weights`, such as "4=2,9=0", into weights by server id."""
     if not _WEIGHTS.fullmatch(text):
         raise UsageError(f"--weights {text!r}: give server ids with their weights, as in 4=2,9=0")
     return {int(sid): int(weight) for sid, weight in (pair.split("=") for pair in text.split(","))}
 
 
 def parse_branches(text: str) -> tuple[Branch, ...]:
-    """ "12.5:7,30:2": from 12.5 s on the chance of seed 7, from 30 s on that of seed 2.  "" is none."""
+    """Parse `--branches`, such as "12.5:7,30:2": seed 7 from 12.5 s on, and seed 2 from 30 s on."""
     if text and not _BRANCHES.fullmatch(text):
         raise UsageError(f"--branches {text[:50]!r}: give seconds and seeds in the order of time, as in 12.5:7,30:2")
-    found = [pair.split(":") for pair in text.split(",") if pair]
-    made = tuple(Branch(int(Decimal(at) * SECOND), int(seed)) for at, seed in found)
-    if [at for at, _ in made] != sorted(at for at, _ in made) or any(seed > SEED_MAX for _, seed in made):
+    pairs = [pair.split(":") for pair in text.split(",") if pair]
+    branches = tuple(Branch(int(Decimal(at) * SECOND), int(seed)) for at, seed in pairs)
+    if [at for at, _ in branches] != sorted(at for at, _ in branches) or any(seed > SEED_MAX for _, seed in branches):
         raise UsageError(f"--branches {text[:50]}: times have to rise, and a seed is at most {SEED_MAX}")
-    return made
+    return branches
 
 
 def check_ensemble(servers: int, settings: SimulatorSettings) -> None:
     """Raises UsageError for an ensemble that no server could lead, with every reason."""
     sids = range(1, servers + 1)
     observers = sids[servers - settings.observers :]
-    found = voter_problems(sids, observers, settings.groups, settings.weights)
-    toml.refuse("", [Problem("", key and f"--{key}", what) for key, what in found])
+    problems = voter_problems(sids, observers, settings.groups, settings.weights)
+    toml.refuse("", [Problem("", key and f"--{key}", message) for key, message in problems])
 
 
 def settings_from_plan(plan: plans.Plan) -> SimulatorSettings:

@@ -1,10 +1,8 @@
-"""What is still to happen in a simulated world, in the order of time.
+"""The future events of a simulation, in time order. Simultaneous events fire in the order in which they were added.
 
-Things of one instant happen in the order in which they were added.
-
-The agenda is a pairing heap (Fredman, Sedgewick, Sleator and Tarjan, 1986): each thing points to its children, which
-all come after it.  With `heapq`, a tuple and its numbers had to be made for each message and each timer, and that took
-an eighth of a seed's time.  Compiled, this makes one object.
+The queue is a pairing heap (Fredman, Sedgewick, Sleator and Tarjan, 1986): each event points to its children, which all
+come after it. `heapq` needs a tuple and boxed integers for each message and timer, which took an eighth of a seed's
+time. When compiled, this heap allocates one object for each event.
 """
 
 from __future__ import annotations
@@ -14,7 +12,7 @@ from typing import Any
 
 
 class Event:
-    """Something that happens at `when`, in nanoseconds.  It can be added to an agenda once."""
+    """An event that fires at `when`, in nanoseconds. It can be added to a queue only once."""
 
     __slots__ = ("child", "number", "sibling", "when")
 
@@ -24,23 +22,23 @@ class Event:
         self.child: Event | None = None
         self.sibling: Event | None = None
 
-    def happen(self) -> None:
+    def fire(self) -> None:
         raise NotImplementedError
 
 
 class Call(Event):
-    """A function is called.  What happens very often has a class of its own, which is faster."""
+    """An event that calls a function. Frequent events have classes of their own, which is faster."""
 
-    __slots__ = ("arguments", "do")
+    __slots__ = ("arguments", "callback")
 
-    def __init__(self, when: int, do: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+    def __init__(self, when: int, callback: Callable[..., None], arguments: tuple[Any, ...]) -> None:
         super().__init__(when)
-        self.do = do
+        self.callback = callback
         self.arguments = arguments
 
-    def happen(self) -> None:
-        do = self.do  # compiled, `self.do(*...)` looks it up by its name
-        do(*self.arguments)
+    def fire(self) -> None:
+        callback = self.callback  # compiled, `self.callback(*...)` looks it up by its name
+        callback(*self.arguments)
 
 
 class EventQueue:
@@ -48,13 +46,13 @@ class EventQueue:
         self.added = 0
         self._first: Event | None = None
 
-    def add(self, happening: Event) -> None:
+    def add(self, event: Event) -> None:
         self.added += 1
-        happening.number = self.added
-        self._first = happening if self._first is None else _meld(self._first, happening)
+        event.number = self.added
+        self._first = event if self._first is None else _meld(self._first, event)
 
-    def take(self, until: int) -> Event | None:
-        """Removes the next thing and returns it, unless it happens after `until`."""
+    def pop(self, until: int) -> Event | None:
+        """Remove and return the next event, or return None if there is none up to `until`."""
         first = self._first
         if first is None or first.when > until:
             return None
@@ -75,7 +73,7 @@ class EventQueue:
 
 
 def _meld(one: Event, other: Event) -> Event:
-    """The earlier of the two, with the later as its child."""
+    """Make the later event a child of the earlier one, and return the earlier one."""
     if other.when < one.when or (other.when == one.when and other.number < one.number):
         one, other = other, one
     other.sibling, one.child = one.child, other

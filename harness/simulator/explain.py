@@ -1,8 +1,15 @@
-"""Why a simulated run failed: what other runs, near to it, can show.
+"""Explains why a simulated run failed, by comparing it with similar runs.
 
-When did the failure become inevitable (`turning_point`), and what went differently in the nearest run that passes
-(`passing_run`)?  The answers go into the run's folder and its report (`harness.results.explanation`).  They take about
-150 runs, so some seconds, on as many cores as there are.  A run of more than `STEPS_MAX` steps is not explained.
+The turning point.  The run is continued from points along its way with `SEEDS` other seeds and the same remaining
+faults (`harness.simulator.branching`).  Early in the run few continuations break the promise; at the violation all do.
+The turning point is the step at which their number jumps most.  The search tries `POINTS` points, then bisects the
+interval with the largest jump.  So its cost is bounded in runs, and its result is deterministic.
+
+The nearest passing run.  That is the same run without one fault, starting with the last one before the violation, or
+else the same schedule with another seed.  The comparison covers each server's roles, phases, votes, starts and stops.
+It ignores timing; otherwise the first difference would be a microsecond.
+
+Both answers go into the run's folder and report (`harness.results.explained`).  They take about 150 runs.
 """
 
 from __future__ import annotations
@@ -38,7 +45,7 @@ A server that retries without a pause makes a run so large that repeating it too
 def explain_if_possible(
     recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promise: str = ""
 ) -> Explanation | None:
-    """The same as `explain`; None, with a warning, if that fails or is interrupted: the verdict stands."""
+    """Like `explain`, but warn and return None if that fails or is interrupted. The verdict stands."""
     if run.steps > STEPS_MAX:
         warn(
             f"{folder}: the run is too large to explain ({run.steps:,} steps; the limit is {STEPS_MAX:,}). "
@@ -57,16 +64,13 @@ def explain_if_possible(
 
 
 def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promise: str = "") -> Explanation:
-    """Explains the first violation (of `promise`) in `run`, which is that of `recipe` and is kept in `folder`.
-
-    Raises OSError: no room.
-    """
+    """Explain the first violation (of `promise`, if given) in the run of `recipe`, saved in `folder`. Raises OSError."""
     recipe = recipe._replace(schedule=run.schedule, settings=run.settings, parameters=run.parameters)
-    violation = next(one for one in run.verdict.violations if promise in ("", one.promise))
+    violation = next(candidate for candidate in run.verdict.violations if promise in ("", candidate.promise))
     pool = make_pool(jobs)
     try:
         passing = pool.executor.submit(find_passing_run, recipe, run.ops, violation)
-        turned = find_turning_point(recipe, run.ops, violation, pool.executor)
+        turning_point = find_turning_point(recipe, run.ops, violation, pool.executor)
         nearest = signals.result(passing)
     except BaseException:
         pool.abandon()
@@ -76,19 +80,13 @@ def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promi
     if nearest is not None:
         (folder / PASSING).mkdir()
         nearest[0].run(save_to=folder / PASSING)
-    found = Explanation(turned, None if nearest is None else nearest[1])
-    found.write(folder)
+    explanation = Explanation(turning_point, None if nearest is None else nearest[1])
+    explanation.write(folder)
     report_run(folder, run.verdict)
-    return found
+    return explanation
 
 
-# The nearest run that passes, and the first thing that went differently there.
-#
-# Nearest is the same world with one fault less, the last fault before the violation first.  If every such run breaks the
-# promise too, it is the same schedule in the world of another seed.
-#
-# What is compared is what each server does: its roles and phases, whom it votes for or follows, its starts and stops.
-# When it does so, and why, does not count: otherwise the first difference would be a microsecond.
+# ---- the nearest passing run ------------------------------------------------------------------------------------
 
 FAULTS_MAX, OTHER_SEEDS_MAX = 16, 8
 """Maximum numbers of runs that are tried."""
@@ -97,19 +95,18 @@ FAULTS_MAX, OTHER_SEEDS_MAX = 16, 8
 def find_passing_run(
     recipe: RunRecipe, ops: Sequence[Op], violation: Violation
 ) -> tuple[RunRecipe, FirstDifference] | None:
-    """The nearest run that passes, compared with the run of `recipe`, which has these ops and this violation.
+    """Find the nearest run that keeps the violated promise, and its first difference from `ops`.
 
-    `recipe` names its schedule.  It passes if it keeps the promise that the other broke; what else it showed does not
-    matter.  None: no run that was tried does.
+    `recipe` must include its schedule. Returns None if no nearby run passes.
     """
-    for other, how in _nearby_runs(recipe, ops, violation):
+    for other, description in _nearby_runs(recipe, ops, violation):
         passing = other.run()
-        result = next(one for one in passing.verdict.results if one.name == violation.promise)
+        result = next(candidate for candidate in passing.verdict.results if candidate.name == violation.promise)
         if result.status not in ("valid", "not tested"):
             continue
-        found = first_difference(ops, passing.ops, how)
-        if found is not None:
-            return other, found
+        difference = first_difference(ops, passing.ops, description)
+        if difference is not None:
+            return other, difference
     return None
 
 
@@ -117,8 +114,8 @@ def _nearby_runs(recipe: RunRecipe, ops: Sequence[Op], violation: Violation) -> 
     schedule = recipe.schedule
     assert schedule is not None
     faults = schedule.faults_by_part()
-    began = [faults[op.value["fault"]].id for op in ops if op.process == "nemesis" and op.time <= violation.time]
-    for fault_id in list(dict.fromkeys(reversed(began)))[:FAULTS_MAX]:
+    started = [faults[op.value["fault"]].id for op in ops if op.process == "nemesis" and op.time <= violation.time]
+    for fault_id in list(dict.fromkeys(reversed(started)))[:FAULTS_MAX]:
         yield recipe._replace(schedule=_without(schedule, fault_id)), f"without {fault_id} ({faults[fault_id].kind})"
     for step in range(1, 1 + OTHER_SEEDS_MAX):
         seed = (recipe.seed + step) % (SEED_MAX + 1)
@@ -130,17 +127,19 @@ def _without(schedule: Schedule, fault_id: str) -> Schedule:
 
 
 def first_difference(ops: Iterable[Op], others: Iterable[Op], passing: str) -> FirstDifference | None:
-    """The earliest report of a server that has no equal at its place among the same server's in the other run."""
+    """The earliest point at which a server's reports differ between the two runs."""
     here, there = _by_server(ops), _by_server(others)
-    found: list[tuple[int, str, Op | None, Op | None]] = []
+    differences: list[tuple[int, str, Op | None, Op | None]] = []
     for server in here:
         for op, other in zip_longest(here[server], there.get(server, ())):
             if op is None or other is None or _behavior(op) != _behavior(other):
-                found.append((min(one.time for one in (op, other) if one is not None), server, op, other))
+                differences.append(
+                    (min(either.time for either in (op, other) if either is not None), server, op, other)
+                )
                 break
-    if not found:
+    if not differences:
         return None
-    at, server, op, other = min(found, key=lambda row: row[:2])
+    at, server, op, other = min(differences, key=lambda row: row[:2])
     return FirstDifference(
         passing,
         server,
@@ -153,15 +152,15 @@ def first_difference(ops: Iterable[Op], others: Iterable[Op], passing: str) -> F
 
 
 def _by_server(ops: Iterable[Op]) -> dict[str, list[Op]]:
-    found: dict[str, list[Op]] = {}
+    ops_by_server: dict[str, list[Op]] = {}
     ending = False
     for op in ops:
         ending = ending or (op.f == "phase" and op.value["phase"] == "end")
         if ending and op.f == "stopped" and op.value.get("code") == 0:
             continue  # the teardown stops every server, which explains nothing
         if isinstance(op.process, str) and op.f in ("state", "started", "stopped"):
-            found.setdefault(op.process, []).append(op)
-    return found
+            ops_by_server.setdefault(op.process, []).append(op)
+    return ops_by_server
 
 
 def _behavior(op: Op) -> tuple[Any, ...]:
@@ -177,16 +176,7 @@ def _describe_op(op: Op | None) -> str:
     return "it reports nothing more" if op is None else f"{describe_op(op)}, at {op.time / 1e9:.3f} s"
 
 
-# When a failure became inevitable: the failing run is continued from points along its way under other seeds.
-#
-# The model.  A *point* lies just after something that happened in the run: a report of a server, a step of a fault.  The
-# run is continued from there under `SEEDS` other seeds (`harness.simulator.branching`), with the same faults still to
-# come, and counted is how many of them break the same promise.  Early in the run few do.  At the violation all do, since
-# its proof is in the history by then.  Where the share jumps most, there is the *turning point*.
-#
-# The search.  `POINTS` are spread over the time up to the violation.  Then the interval with the largest jump is halved,
-# until its ends are neighbours: the step between them is named.  So the cost is bounded, in runs and not in time, and
-# the result is a function of the run.
+# ---- the turning point ------------------------------------------------------------------------------------
 
 SEEDS = 10
 POINTS = 6
@@ -196,7 +186,7 @@ HALVINGS_MAX = 8
 def find_turning_point(
     recipe: RunRecipe, ops: Sequence[Op], violation: Violation, executor: Executor
 ) -> TurningPoint | None:
-    """That of the run of `recipe`, which has these ops and this violation; None: nothing happened before."""
+    """The turning point of the failing run of `recipe`; None if nothing happened before the violation."""
     promise = violation.promise
     steps: dict[int, Op] = {}
     for op in ops:
@@ -211,10 +201,10 @@ def find_turning_point(
         return signals.result(executor.submit(count_failures, recipe, times[n] + 1, promise))
 
     failing = {0: failures_from(0), last: SEEDS}
-    if failing[0] < SEEDS:  # otherwise no step matters: every world fails under these faults
+    if failing[0] < SEEDS:  # otherwise no step matters: every seed fails under these faults
         spread = {_latest_index(times, violation.time * n // POINTS) for n in range(1, POINTS)} - {0, last}
-        asked = {n: executor.submit(count_failures, recipe, times[n] + 1, promise) for n in sorted(spread)}
-        failing |= {n: signals.result(future) for n, future in asked.items()}
+        futures = {n: executor.submit(count_failures, recipe, times[n] + 1, promise) for n in sorted(spread)}
+        failing |= {n: signals.result(future) for n, future in futures.items()}
     for _ in range(HALVINGS_MAX if failing[0] < SEEDS else 0):
         a, b = _largest_jump(failing)
         if b - a == 1:
@@ -233,10 +223,10 @@ def count_failures(recipe: RunRecipe, at: int, promise: str) -> int:
 
 
 def _latest_index(times: list[int], at: int) -> int:
-    """The place of the latest time up to `at`, or the first."""
+    """The index of the latest time up to `at`, or 0."""
     return max(0, sum(time <= at for time in times) - 1)
 
 
 def _largest_jump(failing: dict[int, int]) -> tuple[int, int]:
-    """The neighbouring points between which the share rises most; of equals the last."""
+    """The adjacent points between which the number of failures rises most; the last such pair."""
     return max(pairwise(sorted(failing)), key=lambda pair: (failing[pair[1]] - failing[pair[0]], pair))

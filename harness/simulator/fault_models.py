@@ -1,17 +1,16 @@
-"""What each kind of fault does to a simulated world, and how it is taken back.
+"""The effect of each kind of fault on the simulated world, and how it is undone.
 
-The model.  A `FaultModel` is to the world what an injector is to a host: it carries out its kind on one host, and calls
-`done` with the evidence when that is in effect.  `FAULT_MODELS` has one for each kind, under the kind's name; a kind that
-is not in it cannot be simulated.  The rules are the injector's:
+The model.  A `FaultModel` is to the simulator what an injector is to a host: it injects its kind of fault on one host,
+and calls `done` with the evidence once the fault is in effect.  A kind that is missing from `FAULT_MODELS` cannot be
+simulated.  The rules are the injector's:
 
-1.  What two faults hold is given back when the last of them is over.
-2.  A host that dies (`HostKill`) is cut off before its server is gone, so no peer gets a reset.
-3.  A server that is started while a fault pauses it begins when that fault is over, unless another has it down by then.
-4.  A server that is stopped gracefully while it stands still is killed.
+1.  Where two faults overlap, their common effect is undone when the last of them ends.
+2.  A host that dies (`HostKill`) is cut off before its server exits, so no peer gets a reset.
+3.  A server that is started during a pause starts when the pause ends, unless another fault has it down by then.
+4.  A graceful stop kills a server that is suspended.
 
-A server may be killed at the worst instant for it (`SimulationParameters.worst_instant`), unless the fault has chosen the instant
-itself (`when`).  One that starts again may die soon after,
-and be started once more, before the fault is said to be over (`SimulationParameters.restart_crashes`).
+A kill may be delayed to the worst moment for the server (`SimulationParameters.worst_instant`), unless the fault has a
+trigger.  A restarted server may crash and restart again before the fault ends (`SimulationParameters.restart_crashes`).
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from onethrone.harness.simulator.clock import MS, ORDINARY
+from onethrone.harness.simulator.clock import MS, NORMAL_RATE
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.topology import Path, SimulatedHost, SimulatedProcess
 from onethrone.harness.simulator.world import World
@@ -35,7 +34,7 @@ OnDone = Callable[[Evidence], None]
 
 
 class FaultContext:
-    """What carriers work on: the world, how harsh it is, and the source of their choices."""
+    """What all fault models of a run share."""
 
     def __init__(self, world: World, parameters: SimulationParameters, random: random.Random) -> None:
         self.world = world
@@ -44,18 +43,18 @@ class FaultContext:
 
 
 class FaultModel:
-    """Carries out one kind of fault; made once for each run."""
+    """Simulates one kind of fault. Each run creates its own instance."""
 
-    def __init__(self, stage: FaultContext) -> None:
-        self.stage = stage
-        self.world = stage.world
+    def __init__(self, context: FaultContext) -> None:
+        self.context = context
+        self.world = context.world
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
-        """The fault comes into effect on the host."""
+        """Start the fault on the host, and call `done` with the evidence once it is in effect."""
         raise NotImplementedError
 
     def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
-        """The host gives back what the fault took."""
+        """End the fault on the host, and call `done` with the evidence once it is undone."""
         raise NotImplementedError
 
 
@@ -72,16 +71,16 @@ class Kill(FaultModel):
             done({"gone": True, "already": True})
             return
         process.on_death.append(lambda: done({"gone": True}))
-        self.put_down(process, exact=resolved.fault.when is not None)
+        self.terminate(process, exact=resolved.fault.when is not None)
 
-    def put_down(self, process: SimulatedProcess, exact: bool) -> None:
-        if not exact and self.stage.random.random() < self.stage.parameters.worst_instant:
-            self.world.doom_to_die(process)
+    def terminate(self, process: SimulatedProcess, exact: bool) -> None:
+        if not exact and self.context.random.random() < self.context.parameters.worst_instant:
+            self.world.schedule_crash(process)
         else:
             self.world.kill(process)
 
     def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
-        world, random, parameters = self.world, self.stage.random, self.stage.parameters
+        world, random, parameters = self.world, self.context.random, self.context.parameters
         del host.down[resolved.fault.id]
         if host.down:
             done({"held_down_by": list(host.down)})
@@ -89,28 +88,28 @@ class Kill(FaultModel):
         crashes = 1 + (random.random() < 0.3) if random.random() < parameters.restart_crashes else 0
 
         def start(crashes: int) -> None:
-            if host.down:  # another fault has it by now
+            if host.down:  # another fault holds it down by now
                 done({"held_down_by": list(host.down)})
                 return
             world.start(host)
             process = host.process
             if crashes and process is not None:
-                process.on_death.append(lambda: again(crashes - 1))
-                world.doom_to_die(process)
+                process.on_death.append(lambda: start_later(crashes - 1))
+                world.schedule_crash(process)
             else:
-                done({"lives": host.lives})
+                done({"lives": host.starts})
 
-        def again(crashes: int) -> None:
+        def start_later(crashes: int) -> None:
             world.at(world.now + 1 + round(random.random() * parameters.start_latency), start, crashes)
 
-        again(crashes)
+        start_later(crashes)
 
 
 class GracefulStop(Kill):
     """The server is stopped gracefully, and started again."""
 
-    def put_down(self, process: SimulatedProcess, exact: bool) -> None:
-        if process.held:
+    def terminate(self, process: SimulatedProcess, exact: bool) -> None:
+        if process.suspended:
             self.world.kill(process)
         else:
             self.world.stop(process)
@@ -120,14 +119,14 @@ class ColdStart(GracefulStop):
     """The server is killed or stopped gracefully, as the fault says, and started again."""
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
-        self._gracefully = resolved.fault.params.get("how") == "stop"
+        self._graceful = resolved.fault.params.get("how") == "stop"
         super().inject(resolved, host, done)
 
-    def put_down(self, process: SimulatedProcess, exact: bool) -> None:
-        if self._gracefully:
-            super().put_down(process, exact)
+    def terminate(self, process: SimulatedProcess, exact: bool) -> None:
+        if self._graceful:
+            super().terminate(process, exact)
         else:
-            Kill.put_down(self, process, exact)
+            Kill.terminate(self, process, exact)
 
 
 class HostKill(Kill):
@@ -151,7 +150,7 @@ class HostKill(Kill):
                 path.blocked += change
 
 
-# ---- servers that stand still --------------------------------------------------------------------------------------
+# ---- paused servers, and disks --------------------------------------------------------------------------------------
 
 
 class Pause(FaultModel):
@@ -169,7 +168,7 @@ class Pause(FaultModel):
 
 
 class FullDisk(FaultModel):
-    """No write succeeds, which ends the server at its next one; if that came, it is started again."""
+    """Every write fails, so the server exits at its next one. It is restarted when the fault ends."""
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.unwritable[resolved.fault.id] = "no space left"
@@ -177,14 +176,14 @@ class FullDisk(FaultModel):
 
     def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         del host.unwritable[resolved.fault.id]
-        ended = host.process is None and not host.down and not host.unwritable
-        if ended:
+        must_restart = host.process is None and not host.down and not host.unwritable
+        if must_restart:
             self.world.start(host)
-        done({"started_again": ended})
+        done({"started_again": must_restart})
 
 
 class FailingDisk(FullDisk):
-    """The same, for another reason."""
+    """Like a full disk, but writes fail with an I/O error."""
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.unwritable[resolved.fault.id] = "I/O error"
@@ -192,7 +191,7 @@ class FailingDisk(FullDisk):
 
 
 class SlowDisk(FaultModel):
-    """Each write takes longer, and the server stands still for it."""
+    """Each write takes longer, and the server waits for it."""
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.disk_delay += round(resolved.fault.params["delay_ms"] * MS)
@@ -206,23 +205,23 @@ class SlowDisk(FaultModel):
 class LyingDisk(Kill):
     """At the end the server is killed, and started again with the files that it had at the beginning."""
 
-    def __init__(self, stage: FaultContext) -> None:
-        super().__init__(stage)
-        self._kept: dict[str, dict[str, Disk]] = {}
-        """By host and fault in force: what the disk really holds."""
+    def __init__(self, context: FaultContext) -> None:
+        super().__init__(context)
+        self._real_disks: dict[str, dict[str, Disk]] = {}
+        """By host and fault: what the disk really holds."""
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
-        kept = self._kept.setdefault(host.name, {})
-        kept[resolved.fault.id] = next(iter(kept.values()), host.disk).copy()
+        disks = self._real_disks.setdefault(host.name, {})
+        disks[resolved.fault.id] = next(iter(disks.values()), host.disk).copy()
         done({"write_kept": False})
 
     def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         host.down[resolved.fault.id] = None
         if host.process is not None:
             self.world.kill(host.process)
-        host.disk, host.forgot = self._kept[host.name].pop(resolved.fault.id), True
+        host.disk, host.lost_writes = self._real_disks[host.name].pop(resolved.fault.id), True
         if host.unsynced is not None:
-            host.unsynced.go_back_to(host.disk)
+            host.unsynced.reset_to(host.disk)
         super().undo(resolved, host, done)
 
 
@@ -232,7 +231,7 @@ class StepDownRequest(FaultModel):
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         process = host.process
         if process is not None:
-            self.world.tell(process, StepDown())
+            self.world.notify(process, StepDown())
         done({"asked": process is not None})
 
     def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
@@ -243,45 +242,45 @@ class StepDownRequest(FaultModel):
 
 
 class LinkFault(FaultModel):
-    """Does something to what comes to the host over the links of the fault, and counts the packets that it hits."""
+    """Disturbs the host's incoming paths that the fault names, and counts the affected packets."""
 
-    def __init__(self, stage: FaultContext) -> None:
-        super().__init__(stage)
+    def __init__(self, context: FaultContext) -> None:
+        super().__init__(context)
         self._hit: dict[tuple[str, str], int] = {}
-        """By fault in force and host: how many packets its paths had hit before."""
+        """By fault and host: how many packets its paths had hit before."""
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         paths = self.paths(resolved, host)
         self._hit[resolved.fault.id, host.name] = sum(path.hit for path in paths)
-        self.disturb_all(resolved, host, paths)
+        self.disturb_paths(resolved, host, paths)
         done({"links": len(paths)})
 
     def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         paths = self.paths(resolved, host)
-        self.leave_all(resolved, host, paths)
+        self.restore_paths(resolved, host, paths)
         hit = sum(path.hit for path in paths) - self._hit.pop((resolved.fault.id, host.name))
         done({"links": len(paths), "packets": hit})
 
     def paths(self, resolved: Resolved, host: SimulatedHost) -> list[Path]:
         return [self.world.network.paths[other, host.name] for other in resolved.grudge.get(host.name, [])]
 
-    def disturb_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
-        """Begin the fault on these paths of a host."""
+    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+        """Start the fault on these paths."""
         raise NotImplementedError
 
-    def leave_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
-        """End it there."""
+    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+        """End the fault on these paths."""
         raise NotImplementedError
 
 
 class Partition(LinkFault):
     """The links drop everything."""
 
-    def disturb_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             path.blocked += 1
 
-    def leave_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             path.blocked -= 1
 
@@ -289,28 +288,28 @@ class Partition(LinkFault):
 class HeldLinks(LinkFault):
     """The links hold everything back, and deliver it at once when the fault is over."""
 
-    def disturb_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             self.world.network.hold(path)
 
-    def leave_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
-            self.world.network.let_go(path)
+            self.world.network.release_held(path)
 
 
 class FlappingLinks(LinkFault):
     """The links drop everything, and then nothing, in turn."""
 
-    def __init__(self, stage: FaultContext) -> None:
-        super().__init__(stage)
+    def __init__(self, context: FaultContext) -> None:
+        super().__init__(context)
         self._cut: dict[tuple[str, str], bool] = {}
-        """By fault in force and host: whether its links are cut now."""
+        """By fault and host: whether its links are cut now."""
 
-    def disturb_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
         self._cut[resolved.fault.id, host.name] = False
         self._toggle(resolved, host)
 
-    def leave_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
         was_cut = self._cut.pop((resolved.fault.id, host.name))
         for path in paths:
             path.blocked -= was_cut
@@ -323,9 +322,9 @@ class FlappingLinks(LinkFault):
         cut = self._cut[key] = not self._cut[key]
         for path in self.paths(resolved, host):
             path.blocked += 1 if cut else -1
-        world.tell_of(host, "toggle", {"fault": fault.id, "cut": cut})
-        lasts = fault.params["cut_ms"] if cut else fault.params["whole_ms"]
-        world.at(world.now + round(lasts * MS), self._toggle, resolved, host)
+        world.emit(host, "toggle", {"fault": fault.id, "cut": cut})
+        duration_ms = fault.params["cut_ms"] if cut else fault.params["whole_ms"]
+        world.at(world.now + round(duration_ms * MS), self._toggle, resolved, host)
 
 
 class DegradedLinks(LinkFault):
@@ -333,18 +332,18 @@ class DegradedLinks(LinkFault):
 
     @staticmethod
     def disturb(path: Path, params: Params) -> None:
-        """Adds this fault to what the faults in force do together on the path."""
+        """Add this fault to the combined effect of the path's active faults."""
         raise NotImplementedError
 
-    def disturb_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def disturb_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             path.faults[resolved.fault.id] = (self.disturb, resolved.fault.params)
-            path.add_up()
+            path.combine_faults()
 
-    def leave_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
         for path in paths:
             del path.faults[resolved.fault.id]
-            path.add_up()
+            path.combine_faults()
 
 
 class PacketLoss(DegradedLinks):
@@ -356,7 +355,7 @@ class PacketLoss(DegradedLinks):
 
 
 class RateLimit(DegradedLinks):
-    """What is over a rate is dropped."""
+    """Traffic above a rate is dropped."""
 
     @staticmethod
     def disturb(path: Path, params: Params) -> None:
@@ -364,10 +363,10 @@ class RateLimit(DegradedLinks):
 
 
 class SlowLinks(DegradedLinks):
-    """What is over a rate waits.  When the fault is over, its queue is dropped, and TCP sends that again."""
+    """Traffic above a rate is queued. When the fault ends, the queue is dropped and TCP retransmits."""
 
-    def leave_all(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
-        super().leave_all(resolved, host, paths)
+    def restore_paths(self, resolved: Resolved, host: SimulatedHost, paths: list[Path]) -> None:
+        super().restore_paths(resolved, host, paths)
         for path in paths:
             if not path.slow:
                 self.world.network.drop_queue(path)
@@ -410,48 +409,48 @@ class ClockFault(FaultModel):
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         world, clock, params = self.world, host.clock, resolved.fault.params
-        host.bends[resolved.fault.id] = dict(params)
+        host.clock_faults[resolved.fault.id] = dict(params)
         change = params["change"]
         if change == JUMP:
-            clock.bend(world.now, clock.rate, round(params["offset_ms"] * MS))
-            clock.lead += round(params["offset_ms"] * MS)
+            clock.skew(world.now, clock.rate, round(params["offset_ms"] * MS))
+            clock.offset += round(params["offset_ms"] * MS)
         else:
-            self._bend(host, params)
+            self._skew(host, params)
             if change == STROBE:
                 world.at(world.now + round(params["period_ms"] * MS), self._strobe, host, resolved.fault.id)
         world.clock_changed(host)
-        done(self._shown(host))
+        done(self._evidence(host))
 
     def undo(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
-        del host.bends[resolved.fault.id]
-        last = next(reversed(host.bends), None)
-        if last is None or host.bends[last]["change"] == JUMP:
-            host.clock.straighten(self.world.now)
+        del host.clock_faults[resolved.fault.id]
+        last = next(reversed(host.clock_faults), None)
+        if last is None or host.clock_faults[last]["change"] == JUMP:
+            host.clock.restore(self.world.now)
         else:
-            self._bend(host, host.bends[last])
+            self._skew(host, host.clock_faults[last])
         self.world.clock_changed(host)
-        done(self._shown(host))
+        done(self._evidence(host))
 
-    def _bend(self, host: SimulatedHost, params: Params) -> None:
-        """The clock runs at the rate of a skew, or stands still."""
+    def _skew(self, host: SimulatedHost, params: Params) -> None:
+        """Run the clock at the rate of a skew, or freeze it."""
         clock = host.clock
-        rate = clock.rate_ordinary * round(params["rate"] * 1000) // 1000 if params["change"] == SKEW else 0
-        clock.bend(self.world.now, rate)
+        rate = clock.normal_rate * round(params["rate"] * 1000) // 1000 if params["change"] == SKEW else 0
+        clock.skew(self.world.now, rate)
 
     def _strobe(self, host: SimulatedHost, fault_id: str) -> None:
-        if next(reversed(host.bends), None) == fault_id:
-            host.clock.leap(self.world.now)
+        if next(reversed(host.clock_faults), None) == fault_id:
+            host.clock.catch_up(self.world.now)
             self.world.clock_changed(host)
-        if fault_id in host.bends:
-            period = round(host.bends[fault_id]["period_ms"] * MS)
+        if fault_id in host.clock_faults:
+            period = round(host.clock_faults[fault_id]["period_ms"] * MS)
             self.world.at(self.world.now + period, self._strobe, host, fault_id)
 
-    def _shown(self, host: SimulatedHost) -> Evidence:
-        return {"rate": host.clock.rate / ORDINARY, "reads_ns": host.clock.read(self.world.now)}
+    def _evidence(self, host: SimulatedHost) -> Evidence:
+        return {"rate": host.clock.rate / NORMAL_RATE, "reads_ns": host.clock.read(self.world.now)}
 
 
 class HostClockFault(FaultModel):
-    """The wall clock of the host, by which our server waits for nothing."""
+    """Changes the host's wall clock. That has no effect, because our server's timers do not use it."""
 
     def inject(self, resolved: Resolved, host: SimulatedHost, done: OnDone) -> None:
         done({"harmless": True})

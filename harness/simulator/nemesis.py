@@ -1,11 +1,10 @@
-"""Drives the conductor (`nemesis.scheduler`) in a simulated world: by the world's queue, in virtual time.
+"""Runs a schedule in the simulated world, through the same scheduler that drives real hosts.
 
-Each host carries out its part of a fault a little after it was told (`SimulationParameters.fault_latency`), at its own instant, and
-answers when that is done.  What a kind of fault does to the world is in `harness.simulator.fault_models`.
+Each host applies its part of a fault shortly after the request (`SimulationParameters.fault_latency`), and answers when
+it is done.  `harness.simulator.fault_models` has the effect of each kind of fault.
 
-A fault that waits for an event begins at exactly the instant that its schedule names: when everything is done that
-belongs to the step of the server which reported the event, and `after_ms` later.  The first server that reports it is
-the only one.
+A fault with a trigger starts exactly `after_ms` after the step in which a server reported the event.  Only the first
+server to report it counts.
 """
 
 from __future__ import annotations
@@ -43,10 +42,10 @@ from onethrone.nemesis.scheduler import (
 from onethrone.nemesis.targets import View
 
 _NO_VIEW = View(())
-"""Only a fault that starts is aimed."""
+"""Only the start of a fault needs a view, to choose its targets."""
 
 
-class _Sent:
+class _PendingDispatch:
     """A fault's start or stop that was sent to these hosts `at` this time, and their answers so far."""
 
     def __init__(self, send: Dispatch, hosts: list[str], at: int) -> None:
@@ -56,8 +55,8 @@ class _Sent:
         self.answers: dict[str, HostAnswer] = {}
 
 
-class _Armed:
-    """A fault that waits: on each host, how many lines of its events were there."""
+class _ArmedFault:
+    """A fault that waits for its trigger, with the number of matching lines from each host."""
 
     def __init__(self, arm: Arm, when: When, lines: EventLines) -> None:
         self.arm = arm
@@ -74,7 +73,7 @@ class _Armed:
 
 
 class SimulatedNemesis:
-    """Carries one schedule out; `begin` puts its timeline into the world's queue, `phase` is called at each phase."""
+    """Runs one schedule. `begin` queues its timeline, and `phase` is called at the start of each phase."""
 
     def __init__(
         self,
@@ -97,13 +96,13 @@ class SimulatedNemesis:
             if fault.kind not in FAULT_MODELS:
                 raise UsageError(
                     f"{fault.id}: {fault.kind} cannot be simulated",
-                    remedy="Take it out of the schedule, or run on hosts.",
+                    remedy="Remove it from the schedule, or run on hosts.",
                 )
         self._events = events
-        self._armed: dict[str, _Armed] = {}
+        self._armed: dict[str, _ArmedFault] = {}
         check_events(schedule, events, "schedule")
-        stage = FaultContext(world, parameters, self._random)
-        self._carriers = {kind: carrier(stage) for kind, carrier in FAULT_MODELS.items()}
+        context = FaultContext(world, parameters, self._random)
+        self._models = {kind: model(context) for kind, model in FAULT_MODELS.items()}
 
     def reseed(self, seed: int) -> None:
         self._random.seed(f"nemesis {seed}")
@@ -115,93 +114,93 @@ class SimulatedNemesis:
 
     def _due(self, due: TimelineEntry) -> None:
         view = self._observer.view(self._conductor.broken) if due.step == START else _NO_VIEW
-        self._carry_out(self._conductor.on_due(due, view))
+        self._apply(self._conductor.on_due(due, view))
         if due.phase:
             self._on_phase(due.phase)
 
-    def _carry_out(self, todo: Commands) -> None:
-        for what in todo:
-            if isinstance(what, RecordOp):
-                self._record.note(what.process, what.type, what.f, what.value, error=what.error, at=what.at)
-            elif isinstance(what, Dispatch):
-                self._send(what)
-            elif isinstance(what, Arm):
-                self._arm(what)
-            elif isinstance(what, StopAfter):
-                self._world.at(self._world.now + round(what.for_s * SECOND), self._again, what.resolved)
+    def _apply(self, todo: Commands) -> None:
+        for action in todo:
+            if isinstance(action, RecordOp):
+                self._record.note(action.process, action.type, action.f, action.value, error=action.error, at=action.at)
+            elif isinstance(action, Dispatch):
+                self._send(action)
+            elif isinstance(action, Arm):
+                self._arm(action)
+            elif isinstance(action, StopAfter):
+                self._world.at(self._world.now + round(action.for_s * SECOND), self._stop_triggered, action.resolved)
             else:
                 raise AssertionError("a simulated host never fails to stop a fault")
 
-    def _again(self, resolved: Resolved) -> None:
-        self._carry_out(self._conductor.on_timer(resolved.fault.id))
+    def _stop_triggered(self, resolved: Resolved) -> None:
+        self._apply(self._conductor.on_timer(resolved.fault.id))
 
     # ---- faults that wait for an event -------------------------------------------------------------------------------
 
     def _arm(self, arm: Arm) -> None:
         when = arm.fault.when
         assert when is not None
-        armed = self._armed[arm.fault.id] = _Armed(arm, when, self._events[when.event])
-        self._world.at(self._world.now + round(when.within_s * SECOND), self._missed, armed)
+        armed = self._armed[arm.fault.id] = _ArmedFault(arm, when, self._events[when.event])
+        self._world.at(self._world.now + round(when.within_s * SECOND), self._expire, armed)
 
     def reported(self, host: str, f: str, value: Any) -> None:
-        """A server reports something, as its own line would say it."""
+        """Match a server's event against the armed triggers."""
         if not self._armed:
             return
         line = msgspec.json.encode({"f": f, "value": value}).decode()
         for fault_id, armed in list(self._armed.items()):
             if armed.reports(host, line):
                 del self._armed[fault_id]
-                self._world.at(self._world.now + round(armed.when.after_ms * MS), self._begin_at_once, armed.arm, host)
+                self._world.at(self._world.now + round(armed.when.after_ms * MS), self._inject_now, armed.arm, host)
 
-    def _begin_at_once(self, arm: Arm, name: str) -> None:
-        """The event came: the server's own host begins, if the fault is aimed at it."""
+    def _inject_now(self, arm: Arm, name: str) -> None:
+        """Inject a triggered fault on the host that reported the event, if that host is a target."""
         world, resolved, due = self._world, arm.hosts[name], self._world.now
 
-        def done(seen: Evidence) -> None:
-            self._heard(arm, {name: HostAnswer(True, seen, began=due, done=world.now, due=due)})
+        def done(evidence: Evidence) -> None:
+            self._report_trigger(arm, {name: HostAnswer(True, evidence, began=due, done=world.now, due=due)})
 
         if resolved is None or name not in resolved.hosts:
             done({})
         else:
-            self._carriers[resolved.fault.kind].inject(resolved, world.hosts[name], done)
+            self._models[resolved.fault.kind].inject(resolved, world.hosts[name], done)
 
-    def _missed(self, armed: _Armed) -> None:
+    def _expire(self, armed: _ArmedFault) -> None:
         if self._armed.get(armed.arm.fault.id) is armed:
             del self._armed[armed.arm.fault.id]
             error = f"the event did not come within {armed.when.within_s:g} s"
-            self._heard(armed.arm, {host: HostAnswer(False, {}, error) for host in armed.arm.hosts})
+            self._report_trigger(armed.arm, {host: HostAnswer(False, {}, error) for host in armed.arm.hosts})
 
-    def _heard(self, arm: Arm, answers: dict[str, HostAnswer]) -> None:
+    def _report_trigger(self, arm: Arm, answers: dict[str, HostAnswer]) -> None:
         view = self._observer.view(self._conductor.broken)
-        self._carry_out(self._conductor.on_trigger(arm.fault.id, answers, view))
+        self._apply(self._conductor.on_trigger(arm.fault.id, answers, view))
 
-    # ---- orders to hosts ---------------------------------------------------------------------------------------------
+    # ---- requests to hosts -------------------------------------------------------------------------------------------
 
     def _send(self, send: Dispatch) -> None:
-        """To each of its hosts, each at its own instant; the conductor hears when the last one is done."""
+        """Send the request to each host, with a latency of its own."""
         world, resolved = self._world, send.resolved
         hosts = [host for host in resolved.hosts if host not in send.done]
-        sent = _Sent(send, hosts, world.now)
+        pending = _PendingDispatch(send, hosts, world.now)
         if not hosts:
-            self._answered(sent)
+            self._answered(pending)
         for name in hosts:
             latency = round(self._random.random() * self._knobs.fault_latency)
-            world.at(world.now + latency, self._arrive, sent, world.hosts[name])
+            world.at(world.now + latency, self._arrive, pending, world.hosts[name])
 
-    def _arrive(self, sent: _Sent, host: SimulatedHost) -> None:
-        carrier = self._carriers[sent.send.resolved.fault.kind]
-        done = partial(self._done, sent, host.name, self._world.now)
-        if sent.send.step == START:
-            carrier.inject(sent.send.resolved, host, done)
+    def _arrive(self, pending: _PendingDispatch, host: SimulatedHost) -> None:
+        model = self._models[pending.send.resolved.fault.kind]
+        done = partial(self._done, pending, host.name, self._world.now)
+        if pending.send.step == START:
+            model.inject(pending.send.resolved, host, done)
         else:
-            carrier.undo(sent.send.resolved, host, done)
+            model.undo(pending.send.resolved, host, done)
 
-    def _done(self, sent: _Sent, host: str, began: int, seen: Evidence) -> None:
-        sent.answers[host] = HostAnswer(True, seen, "", False, began, self._world.now, 0)
-        if len(sent.answers) == len(sent.hosts):
-            self._answered(sent)
+    def _done(self, pending: _PendingDispatch, host: str, began: int, evidence: Evidence) -> None:
+        pending.answers[host] = HostAnswer(True, evidence, "", False, began, self._world.now, 0)
+        if len(pending.answers) == len(pending.hosts):
+            self._answered(pending)
 
-    def _answered(self, sent: _Sent) -> None:
-        in_order = {host: sent.answers[host] for host in sent.hosts}
-        took_ms = (self._world.now - sent.at) / 1e6
-        self._carry_out(self._conductor.on_answers(sent.send.resolved.fault.id, in_order, took_ms))
+    def _answered(self, pending: _PendingDispatch) -> None:
+        in_order = {host: pending.answers[host] for host in pending.hosts}
+        took_ms = (self._world.now - pending.at) / 1e6
+        self._apply(self._conductor.on_answers(pending.send.resolved.fault.id, in_order, took_ms))

@@ -1,8 +1,8 @@
 """Connections as TCP has them, in virtual time.
 
-The model.  Between two hosts there is a `Path` for each direction, and faults and weather change what it does.  A
-connection is a `Link` with two `Pipe`s, one for each direction.  A message takes its path's delay, and never overtakes
-the one before it on its pipe.  The rules, as in TCP over a network that loses packets:
+The model.  Between two hosts there is a `Path` for each direction, and faults and background noise change what it does.
+A connection is a `Link` with two `Pipe`s, one for each direction.  A message takes its path's delay, and never
+overtakes the one before it on its pipe.  The rules, as in TCP over a network that loses packets:
 
 1.  A message that the path drops when it would arrive (a partition, loss, a policed rate) *stalls* its pipe: nothing
     behind it arrives either.  It is tried again after 200, 400, 800 ms ..., and when it gets through, all that waited
@@ -10,11 +10,11 @@ the one before it on its pipe.  The rules, as in TCP over a network that loses p
 2.  A path that is cut takes the acknowledgements of the other direction with it.  Ten messages more get through
     there (the initial window of RFC 6928), then that direction stalls too.
 3.  On the election port a sender whose data stays unacknowledged for tickTime x syncLimit loses the connection
-    (`node.agent.links` sets TCP_USER_TIMEOUT); the other end is not told: the connection is half open.
-4.  A connection that is cut (a reset) loses everything under way.  Nothing arrives on it ever after.  Each end is told
+    (`node.agent.links` sets TCP_USER_TIMEOUT); the other end is not notified, so the connection is half open.
+4.  A connection that is cut (a reset) loses everything in flight, and delivers nothing more.   Each end is notified
     once, at once or when it next sends, if at all.
-5.  A host accepts for a server that stands still: the kernel does.  A server hears of an accepted connection with the
-    first whole message, and gives up one on which none came in time.
+5.  The kernel accepts connections even for a paused server.  The server learns of a connection with its first
+    complete message, and closes one on which no message arrived in time.
 6.  What arrives for an end that was closed is answered with a reset.
 """
 
@@ -49,12 +49,12 @@ class Network:
     """All paths and connections of a world."""
 
     def __init__(
-        self, world: Topology, parameters: SimulationParameters, seed: int, patience: int, attempt: int
+        self, world: Topology, parameters: SimulationParameters, seed: int, timeout_ns: int, syn_retry_ns: int
     ) -> None:
-        """`patience`: tickTime x syncLimit; `attempt`: how long a dial waits for an answer to its SYN; both ns."""
+        """`timeout_ns` is tickTime x syncLimit. A dial repeats its SYN after `syn_retry_ns`."""
         self.world = world
-        self.patience = patience
-        self.attempt = attempt
+        self.timeout_ns = timeout_ns
+        self.syn_retry_ns = syn_retry_ns
         self._delays = random.Random(f"network {seed}")
         self.random = self._delays.random
         self.messages = 0
@@ -68,12 +68,12 @@ class Network:
         }
         self._shape = _shape(parameters.delay_tail, rng)
         self._knobs = parameters
-        self._weather = random.Random(f"weather {seed}")
+        self._noise = random.Random(f"weather {seed}")  # another label would change every seed's run
         self._links: dict[SimulatedLink, None] = {}
 
     def reseed(self, seed: int) -> None:
         self._delays.seed(f"network {seed}")
-        self._weather.seed(f"weather {seed}")
+        self._noise.seed(f"weather {seed}")
 
     # ---- messages --------------------------------------------------------------------------------------------------
 
@@ -100,7 +100,7 @@ class Network:
         world.event_queue.add(_Arrival(arrives, self, pipe))
 
     def delay(self, path: Path) -> int:
-        """For a packet by itself (a SYN, a reset)."""
+        """Draw the delay of a single packet, such as a SYN or a reset."""
         return path.base * self._shape[int(self.random() * 256)] // 1024 + path.delay
 
     def disturbed_arrival(self, path: Path, message: Message | LinkEnd) -> int:
@@ -118,7 +118,7 @@ class Network:
         return arrives
 
     def gets_through(self, path: Path, message: Message | LinkEnd | None) -> bool:
-        """Whether a packet that would arrive now does."""
+        """Whether a packet that is due now arrives."""
         if path.blocked:
             path.hit += 1
             return False
@@ -137,7 +137,7 @@ class Network:
         return True
 
     def deliver(self, pipe: Pipe) -> None:
-        """The first message of the pipe arrives, if anything does."""
+        """Deliver the first message of the pipe, unless a fault drops it."""
         if pipe.stalled or not pipe.queue or pipe.link.dead:
             return
         path = pipe.path
@@ -153,9 +153,9 @@ class Network:
             pipe.unacked += 1
         elif pipe.since:
             pipe.unacked = pipe.since = 0
-        self.hand_over(pipe, pipe.take())
+        self.hand_to_peer(pipe, pipe.pop())
 
-    def hand_over(self, pipe: Pipe, message: Message | LinkEnd) -> None:
+    def hand_to_peer(self, pipe: Pipe, message: Message | LinkEnd) -> None:
         link, to = pipe.link, pipe.other
         if isinstance(message, LinkEnd):
             self.lose(to, message.reason)
@@ -170,14 +170,14 @@ class Network:
             return
         self.messages += 1
         if not to.conn:
-            if self.world.now > link.accepted_at + self.patience:
+            if self.world.now > link.accepted_at + self.timeout_ns:
                 to.process = None  # given up long ago; not `shut`, since seeds depend on what `abandon` draws for it
-                self.hand_over(pipe, message)
+                self.hand_to_peer(pipe, message)
                 return
             to.conn = process.new_accepted(to)
-            self.world.tell(process, Accepted(to.conn, link.port))
+            self.world.notify(process, Accepted(to.conn, link.port))
         if to.open:  # it may have hung up at once
-            self.world.tell(process, Received(to.conn, message))
+            self.world.notify(process, Received(to.conn, message))
 
     # ---- stalls ----------------------------------------------------------------------------------------------------
 
@@ -191,12 +191,12 @@ class Network:
         if not pipe.since:
             pipe.since = self.world.now
             if pipe.link.port == ELECTION:
-                self.world.at(self.world.now + self.patience, self.user_timeout, pipe, pipe.since)
+                self.world.at(self.world.now + self.timeout_ns, self.user_timeout, pipe, pipe.since)
 
     def retry(self, pipe: Pipe) -> None:
         if pipe.link.dead or not pipe.stalled:
             return
-        if not pipe.queue:  # all of it was handed over when its path was let go
+        if not pipe.queue:  # everything was delivered when the path was released
             pipe.stalled = False
             return
         if not self.gets_through(pipe.path, pipe.queue[0]) or (pipe.back.blocked and pipe.unacked >= WINDOW):
@@ -208,7 +208,7 @@ class Network:
             pipe.unacked += 1
         else:
             pipe.since = pipe.unacked = 0
-        self.hand_over(pipe, pipe.take())
+        self.hand_to_peer(pipe, pipe.pop())
         for message in list(pipe.queue):
             self.schedule(pipe, message)
 
@@ -221,24 +221,24 @@ class Network:
             self.lose(pipe, "Connection timed out")
 
     def hold(self, path: Path) -> None:
-        """Everything on the path waits, as behind a switch that stalls."""
+        """Hold all packets on the path, as a stalled switch does."""
         path.blocked += 1
         path.holds += 1
 
-    def let_go(self, path: Path) -> None:
-        """What waits arrives at once, what was sent over connections that their sender has given up included."""
+    def release_held(self, path: Path) -> None:
+        """Deliver all held packets, even those of connections that their sender has closed."""
         path.blocked -= 1
         path.holds -= 1
         if path.holds:
             return
         held, path.held = path.held, []
         if path.blocked:
-            return  # by a cut, which takes it
+            return  # a partition drops the held packets
         now = self.world.now
-        for arrive, what in held:
-            self.world.at(now + self.delay(path), arrive, *what)
+        for arrive, arguments in held:
+            self.world.at(now + self.delay(path), arrive, *arguments)
         for link in self._links:
-            for pipe in (link.dialler, link.acceptor):
+            for pipe in (link.dialer, link.acceptor):
                 if pipe.path is path and pipe.stalled:
                     self.world.at(now + self.delay(path), self.retry, pipe)
 
@@ -247,7 +247,7 @@ class Network:
         now = self.world.now
         path.busy_until = min(path.busy_until, now)
         for link in self._links:
-            for pipe in (link.dialler, link.acceptor):
+            for pipe in (link.dialer, link.acceptor):
                 if pipe.path is path and pipe.last > now + RTO_FIRST and not pipe.stalled:
                     pipe.last = now
                     self.stall(pipe)
@@ -255,140 +255,143 @@ class Network:
     def arrive_late(self, pipe: Pipe, messages: list[Message | LinkEnd]) -> None:
         for message in messages:
             if pipe.other.open:
-                self.hand_over(pipe, message)
+                self.hand_to_peer(pipe, message)
 
     # ---- connections -----------------------------------------------------------------------------------------------
 
     def dial(self, process: SimulatedProcess, dial: Dial) -> None:
         target = self.world.at_address[dial.address[0]]
-        here = process.host.name
-        link = SimulatedLink(dial.port, self.paths[here, target], self.paths[target, here])
-        link.dialler.conn = dial.conn
-        link.dialler.open_for(process)
-        process.conns[dial.conn] = link.dialler
+        source = process.host.name
+        link = SimulatedLink(dial.port, self.paths[source, target], self.paths[target, source])
+        link.dialer.conn = dial.conn
+        link.dialer.open_for(process)
+        process.conns[dial.conn] = link.dialer
         self.syn(link, target, self.world.now + dial.timeout_ms * MS)
 
     def syn(self, link: SimulatedLink, target: str, deadline: int) -> None:
         """One attempt of a dial, and the next one if there is no answer."""
-        if not link.dialler.open or link.up:
+        if not link.dialer.open or link.up:
             return
         now = self.world.now
         if now >= deadline:
-            self.lose(link.dialler, "no connection in time")
+            self.lose(link.dialer, "no connection in time")
             return
-        self.world.at(now + self.delay(link.dialler.path), self.syn_arrives, link, target)
-        self.world.at(min(now + self.attempt, deadline), self.syn, link, target, deadline)
+        self.world.at(now + self.delay(link.dialer.path), self.syn_arrives, link, target)
+        self.world.at(min(now + self.syn_retry_ns, deadline), self.syn, link, target, deadline)
 
     def syn_arrives(self, link: SimulatedLink, target: str) -> None:
-        there, back = link.dialler.path, link.acceptor.path
-        if not link.dialler.open or link.up:
+        forward, back = link.dialer.path, link.acceptor.path
+        if not link.dialer.open or link.up:
             return
-        for path in (there, back):
+        for path in (forward, back):
             if not self.gets_through(path, None):
                 if path.holds:
                     path.held.append((self.syn_arrives, (link, target)))
                 return
         process = self.world.hosts[target].process
-        answered = self.world.now + self.delay(back)
+        answer_at = self.world.now + self.delay(back)
         if process is None:
-            self.world.at(answered, self.refuse, link)
+            self.world.at(answer_at, self.refuse, link)
             return
         if not link.accepted_at:
             link.acceptor.open_for(process)
             link.accepted_at = self.world.now
-        self.world.at(answered, self.connected, link)
+        self.world.at(answer_at, self.connected, link)
 
     def refuse(self, link: SimulatedLink) -> None:
         if not link.up:
-            self.lose(link.dialler, "Connection refused")
+            self.lose(link.dialer, "Connection refused")
 
     def connected(self, link: SimulatedLink) -> None:
-        process = link.dialler.process
+        process = link.dialer.process
         if link.up or process is None:
             return
-        if link.dead:  # whoever accepted it has died meanwhile
-            self.lose(link.dialler, RESET.reason)
+        if link.dead:  # the acceptor has died in the meantime
+            self.lose(link.dialer, RESET.reason)
             return
         link.up = True
         self._links[link] = None
-        self.world.tell(process, Connected(link.dialler.conn))
+        self.world.notify(process, Connected(link.dialer.conn))
 
     def hang_up(self, pipe: Pipe) -> None:
-        """This end closes, after what it has sent."""
+        """Close this end. Messages that it has sent still arrive."""
         self.close(pipe, FIN)
 
-    def close(self, pipe: Pipe, how: LinkEnd) -> None:
+    def close(self, pipe: Pipe, ending: LinkEnd) -> None:
         link = pipe.link
         pipe.shut()
         if link.up and not link.dead:
-            self.send(pipe, how)
+            self.send(pipe, ending)
         elif not link.up:
             link.dead = True
 
     def kill(self, link: SimulatedLink, silently: bool = False) -> None:
         link.dead = True
         link.silently = silently
-        for pipe in (link.dialler, link.acceptor):
+        for pipe in (link.dialer, link.acceptor):
             if pipe.path.holds and pipe.queue:
                 pipe.path.held.append((self.arrive_late, (pipe, pipe.queue[:WINDOW])))
             pipe.queue.clear()
         self._links.pop(link, None)
 
     def lose(self, pipe: Pipe, reason: str) -> None:
-        """The process at this end is told that its connection is over."""
+        """Notify the process at this end that its connection is lost."""
         process = pipe.process
         if process is None:
             return
         pipe.shut()
         if pipe.conn:
-            self.world.tell(process, Lost(pipe.conn, reason))
+            self.world.notify(process, Lost(pipe.conn, reason))
 
     def abandon(self, process: SimulatedProcess, rng: random.Random) -> None:
-        """Its process is gone: of what is under way to its peers a random part still arrives, and then the end."""
+        """Close the connections of a dead process. A random part of the messages in flight still arrives."""
         for pipe in list(process.pipes):
-            whole = rng.random() < 0.5
-            if not whole and pipe.queue:
+            intact = rng.random() < 0.5
+            if not intact and pipe.queue:
                 self.world.reached("cut-in-the-middle")
                 for _ in range(rng.randint(1, len(pipe.queue))):
                     pipe.queue.pop()
-            self.close(pipe, FIN if whole else RESET)
+            self.close(pipe, FIN if intact else RESET)
 
-    # ---- weather ---------------------------------------------------------------------------------------------------
+    # ---- background noise ------------------------------------------------------------------------------------------
 
-    def begin_weather(self, until: int) -> None:
-        """Stalls and resets, from now until then."""
-        for rate, happen in ((self._knobs.stalls, self.hold_a_path), (self._knobs.resets, self.reset_a_link)):
+    def start_noise(self, until: int) -> None:
+        """Stall paths and reset connections at random, up to the given time."""
+        for rate, action in (
+            (self._knobs.stalls, self.stall_random_path),
+            (self._knobs.resets, self.reset_random_link),
+        ):
             if rate:
-                self._again(rate, happen, until)
+                self._schedule_noise(rate, action, until)
 
-    def _again(self, rate: float, happen: Any, until: int) -> None:
-        at = self.world.now + max(1, round(self._weather.expovariate(rate) * SECOND))
+    def _schedule_noise(self, rate: float, action: Any, until: int) -> None:
+        at = self.world.now + max(1, round(self._noise.expovariate(rate) * SECOND))
         if at < until:
-            self.world.at(at, self._happen, rate, happen, until)
+            self.world.at(at, self._make_noise, rate, action, until)
 
-    def _happen(self, rate: float, happen: Any, until: int) -> None:
-        happen()
-        self._again(rate, happen, until)
+    def _make_noise(self, rate: float, action: Any, until: int) -> None:
+        action()
+        self._schedule_noise(rate, action, until)
 
-    def hold_a_path(self) -> None:
-        path = self.paths[self._weather.choice(list(self.paths))]
-        path.held_until = self.world.now + round(self._weather.uniform(0.01, 0.4) * SECOND * self.world.pace)
+    def stall_random_path(self) -> None:
+        path = self.paths[self._noise.choice(list(self.paths))]
+        path.held_until = self.world.now + round(self._noise.uniform(0.01, 0.4) * SECOND * self.world.pace)
         path.disturbed = True
-        self.world.at(path.held_until, self.release, path, path.held_until)
+        self.world.at(path.held_until, self.end_stall, path, path.held_until)
 
-    def release(self, path: Path, held_until: int) -> None:
+    def end_stall(self, path: Path, held_until: int) -> None:
         if path.held_until == held_until:
             path.held_until = 0
-            path.add_up()
+            path.combine_faults()
 
-    def reset_a_link(self) -> None:
+    def reset_random_link(self) -> None:
         if not self._links:
             return
-        link = self._weather.choice(list(self._links))
-        ends = [link.dialler, link.acceptor]
-        if self._weather.random() < self._knobs.half_open:
+        link = self._noise.choice(list(self._links))
+        ends = [link.dialer, link.acceptor]
+        if self._noise.random() < self._knobs.half_open:
             self.world.reached("half-open")
-            ends = self._weather.choice(([link.dialler], [link.acceptor], []))
+            ends = self._noise.choice(([link.dialer], [link.acceptor], []))
         self.kill(link, silently=True)
         for end in ends:
             self.world.at(self.world.now + self.delay(end.back), self.lose, end, RESET.reason)
@@ -402,12 +405,12 @@ class _Arrival(Event):
         self.network = network
         self.pipe = pipe
 
-    def happen(self) -> None:
+    def fire(self) -> None:
         self.network.deliver(self.pipe)
 
 
 def _shape(tail: str, rng: random.Random) -> list[int]:
-    """256 multiples of the median delay, in 1024ths: a distribution to draw from quickly."""
+    """A table of 256 delays to draw from, in 1024ths of the median."""
     if tail == "narrow":
         return [round(1024 * rng.uniform(0.8, 1.2)) for _ in range(256)]
     if tail == "wide":
@@ -416,7 +419,7 @@ def _shape(tail: str, rng: random.Random) -> list[int]:
 
 
 def size_of(message: Message | LinkEnd | None) -> int:
-    """About how many bytes it takes on the wire; None is a packet without data."""
+    """The approximate size in bytes on the wire. None stands for a packet without data."""
     if isinstance(message, QuorumPacket):
         data = message.data
         return HEADERS + 20 + (len(data) if data else 0)

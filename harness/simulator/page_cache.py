@@ -1,10 +1,10 @@
-"""What a server has written and not synced: a power cut takes it back.
+"""The writes that a server has not synced, which a power cut loses.
 
-The correct server syncs all that it writes before it goes on (`node.agent.storage`), so there is nothing to take back.
+The correct server syncs all that it writes before it continues (`node.agent.storage`), so it loses nothing.
 Some planted bugs do not (`Core.unsynced`).  The rules are those that Linux gives for any file system:
 
 1.  Without a sync, a write is on the disk when the kernel has written it by itself, `WRITEBACK_S` later.
-2.  A file that was renamed over another is in its place when the folder was synced.  Until then a power cut brings the
+2.  A file that was renamed over another is durable once the folder is synced.  Until then a power cut brings the
     old file back, and all that was appended to the new one is lost with it, synced or not.
 3.  The death of a process loses nothing.
 """
@@ -27,7 +27,7 @@ WRITEBACK_S = 30
 
 
 class PageCache:
-    """Follows every write of one host, and knows what of it is on the disk."""
+    """Tracks which of a host's writes have reached the disk."""
 
     def __init__(self, unsynced: tuple[str, ...]) -> None:
         self._unsynced = unsynced
@@ -42,15 +42,15 @@ class PageCache:
         self._write_back(waiting, now if self._syncs(effect, waiting) else now - WRITEBACK_S * SECOND)
 
     def cut_power(self, now: int) -> tuple[Disk, bool]:
-        """What the files hold after it, and whether something was lost."""
+        """Return the disk's contents after a power cut, and whether any write was lost."""
         for waiting in self._waiting.values():
             self._write_back(waiting, now - WRITEBACK_S * SECOND)
         lost = any(self._waiting.values())
         self._waiting.clear()
         return self._on_disk.copy(), lost
 
-    def go_back_to(self, disk: Disk) -> None:
-        """The disk has lied: this is all that it holds."""
+    def reset_to(self, disk: Disk) -> None:
+        """Replace the disk's contents, as a disk does that lied about its syncs."""
         self._on_disk = disk.copy()
         self._waiting.clear()
 

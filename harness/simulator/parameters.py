@@ -1,13 +1,15 @@
-"""How harsh a simulated world is: a seed's own knobs.
+"""Simulation parameters: how hostile the environment of a run is.
 
-The model.  It is swarm testing (Groce et al., 2012): a world in which everything goes wrong a little finds less than
-many worlds in each of which some things go wrong a lot, and others never.  So each seed draws every knob by itself, and
-every knob has a fair chance of zero.  A knob is weather, not a fault: it is in no schedule and no checker knows of it.
-So what it may do is bounded by what the promises allow for: after the storm no connection is cut and no disk hangs, and
-in an ensemble with a short tick, whose time-outs are short, all of the weather's times are (`pace`).
+The model.  This is swarm testing (Groce et al., 2012).  Many environments, each with a few severe problems, find more
+bugs than one with a little of every problem.  So each seed draws every parameter independently, and many come out as
+zero.
 
-Example: `draw(7)` might be a world with 3 ms between servers and a long tail, no stalls, disks that take 0.4 ms for a
-sync and sometimes 200 ms, servers that die between two effects, and only five kinds of faults.
+The parameters describe background noise, not faults: they are in no schedule, and no checker knows about them.  So the
+noise must stay within what the promises allow.  After the storm no connection is reset and no disk hangs, and all
+delays shrink in an ensemble with a short tick (`pace`).
+
+Example: a seed might draw 3 ms between servers with a long tail, no stalls, syncs that take 0.4 ms and sometimes 200
+ms, servers that crash between two effects, and only five kinds of faults.
 """
 
 from __future__ import annotations
@@ -22,12 +24,12 @@ from onethrone.harness.simulator.clock import MS, US
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS
 
-ORDINARY_TICK_MS = 500
-"""The weather below is such as an ensemble with this tick can stand."""
+REFERENCE_TICK_MS = 500
+"""The tick for which the delays below are calibrated."""
 
 
 class Branch(NamedTuple):
-    """From `at` on, and before anything else that happens then, chance is drawn anew, from `seed`."""
+    """Reseeds all random generators at a given time, before any other event of that time."""
 
     at: int
     """Nanoseconds of simulated time."""
@@ -35,7 +37,7 @@ class Branch(NamedTuple):
 
 
 class SimulationParameters(msgspec.Struct, frozen=True):
-    """Times are in nanoseconds, rates in times a second, chances from 0 to 1."""
+    """Times are in nanoseconds, rates are per second, and probabilities are from 0 to 1."""
 
     delay: int = 500 * US
     """The median time of a message on the wire; each direction of each link has its own, around this."""
@@ -44,23 +46,23 @@ class SimulationParameters(msgspec.Struct, frozen=True):
     stalls: float = 0.0
     """How often one direction of a link holds everything back for a while (up to 400 ms)."""
     resets: float = 0.0
-    """How often a connection is cut with whatever is under way on it."""
+    """How often a connection is reset, which loses the messages in flight."""
     half_open: float = 0.0
-    """Of those, the share that one end, or neither, is told of."""
+    """The share of resets that only one end notices, or neither."""
     sync: int = 0
-    """The median time that a sync of the disk takes; the server stands still for it."""
+    """The median time that a sync of the disk takes; the server waits for it."""
     slow_syncs: float = 0.0
-    """The chance that a sync takes 50 to 400 ms."""
+    """The probability that a sync takes 50 to 400 ms."""
     drift_ppm: int = 0
     """How far a host's clock may run off true time, either way."""
     worst_instant: float = 0.0
-    """The chance that a killed server dies between two effects of its choosing, rather than at once."""
+    """The probability that a kill is delayed until between two effects, or to a disk write."""
     restart_crashes: float = 0.0
-    """The chance that a server that starts again dies soon after, and is started once more."""
+    """The probability that a server that starts again dies soon after, and is started once more."""
     fault_latency: int = 5 * MS
-    """The longest that a host takes to carry a fault out after it was told; some are earlier than others."""
+    """The maximum time that a host takes to apply a fault."""
     start_latency: int = 50 * MS
-    """The longest that a server takes to be up after it was started."""
+    """The maximum time that a server takes to start."""
     client_rate: float = 5.0
     """Operations a second of all clients together."""
     workers: int = 3
@@ -71,38 +73,37 @@ class SimulationParameters(msgspec.Struct, frozen=True):
     observers: int = 0
     """Number of observers (the last servers), if the settings leave that to the seed."""
     lasting: float = 0.0
-    """The chance that a fault of one server outlasts its bout, when a schedule is drawn."""
+    """The probability that a fault of one server outlasts its burst, when a schedule is drawn."""
     triggers: float = 0.0
-    """The chance that a fault of one server waits for an event, when a schedule is drawn."""
+    """The probability that a fault of one server waits for an event, when a schedule is drawn."""
     branches: tuple[Branch, ...] | msgspec.UnsetType = msgspec.UNSET
-    """Where the world leaves that of its seed, in the order of time.  No seed draws any: a search finds them, and only
-    then they are in a file."""
+    """The points at which the run is reseeded, in time order. Seeds draw none; searches add them."""
 
 
 def pace(tick_ms: int) -> float:
-    """What the weather's times are multiplied by, in an ensemble with this tick."""
-    return min(1.0, tick_ms / ORDINARY_TICK_MS)
+    """The factor by which the environment's delays shrink in an ensemble with this tick."""
+    return min(1.0, tick_ms / REFERENCE_TICK_MS)
 
 
 def paced(parameters: SimulationParameters, tick_ms: int) -> SimulationParameters:
-    """The knobs as they work in an ensemble with this tick; a stall's and a slow sync's time go by `pace` as well."""
-    by = pace(tick_ms)
+    """Scale the parameters to this tick. The world scales stalls and slow syncs itself."""
+    factor = pace(tick_ms)
     return msgspec.structs.replace(
         parameters,
-        delay=round(parameters.delay * by),
-        sync=round(parameters.sync * by),
-        start_latency=round(parameters.start_latency * by),
+        delay=round(parameters.delay * factor),
+        sync=round(parameters.sync * factor),
+        start_latency=round(parameters.start_latency * factor),
     )
 
 
 def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParameters:
-    """The knobs of a seed, with these kinds of fault if any are given."""
-    rng = random.Random(f"knobs {seed}")
+    """Draw the parameters of a seed. `kinds` overrides the kinds of fault that it would draw."""
+    rng = random.Random(f"knobs {seed}")  # another label would change every seed's run
 
-    def sometimes(chance: float, low: float, high: float) -> float:
-        """Zero, or with this chance something between, on a logarithmic scale."""
+    def sometimes(probability: float, low: float, high: float) -> float:
+        """With this probability a log-uniform value between the bounds, otherwise zero."""
         value = math.exp(rng.uniform(math.log(low), math.log(high)))
-        return value if rng.random() < chance else 0.0
+        return value if rng.random() < probability else 0.0
 
     parameters = SimulationParameters(
         delay=round(math.exp(rng.uniform(math.log(50), math.log(8_000)))) * US,
@@ -132,16 +133,16 @@ def draw_parameters(seed: int, kinds: tuple[str, ...] = ()) -> SimulationParamet
 
 
 def _swarm(rng: random.Random) -> tuple[str, ...]:
-    """All kinds in a third of the worlds; otherwise each with its own even chance, and one that deposes the leader.
+    """Choose all kinds for a third of the seeds, otherwise a random subset.
 
-    A world in which no leader is ever deposed shows nothing.
+    The subset always has a kind that deposes the leader, because a run without a change of leader shows nothing.
     """
     if rng.random() < 1 / 3:
         return ()
-    chance = rng.choice((0.3, 0.5, 0.7))
-    own = [name for name, kind in KINDS.items() if not kind.whole_host and not kind.on_request]
-    kept = {kind for kind in own if rng.random() < chance}
+    probability = rng.choice((0.3, 0.5, 0.7))
+    eligible = [name for name, kind in KINDS.items() if not kind.whole_host and not kind.on_request]
+    chosen = {kind for kind in eligible if rng.random() < probability}
     deposing = list(dict.fromkeys(card.kind for card in storm.deposing()))
-    if not kept.intersection(deposing):
-        kept.add(rng.choice(deposing))
-    return tuple(kind for kind in KINDS if kind in kept)
+    if not chosen.intersection(deposing):
+        chosen.add(rng.choice(deposing))
+    return tuple(kind for kind in KINDS if kind in chosen)

@@ -1,4 +1,4 @@
-"""A simulated run's record: ops in memory, with the times of the world."""
+"""Records the ops of a simulated run in memory."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class MemoryRecorder:
         self.ops.append(Op(len(self.ops), controller_ns, host, "info", f, value, host_time, error_ns))
 
     def operation(self, process: int, kind: OpType, f: str, value: Any, server: str, error: str | None = None) -> None:
-        """A client's."""
+        """Record a client's op."""
         self.ops.append(Op(len(self.ops), self.now(), process, kind, f, value, None, None, server, error))
 
     def encoded(self) -> bytes:

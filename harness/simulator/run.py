@@ -49,10 +49,10 @@ Watch = Callable[[World, str, str, Any], None]
 
 
 class Fork(NamedTuple):
-    """When a run gets to `at` (nanoseconds), `seed_there` is called, and returns the seed that it goes on with."""
+    """Reseeds a run at `at` (nanoseconds) with the seed that `next_seed` returns then."""
 
     at: int
-    seed_there: Callable[[], int]
+    next_seed: Callable[[], int]
 
 
 class _Quiet:
@@ -75,29 +75,39 @@ def simulate(
     fork: Fork | None = None,
     watch: Watch | None = None,
 ) -> SimulatedRun:
-    """One run of the world of `seed`.
+    """Simulate one run, and judge it.
 
-    `servers` is 5, or what the schedule was drawn for; `schedule` one drawn from the seed; `knobs` the seed's own.
-    `save_to` is an empty folder, which becomes an ordinary run's (`harness.simulator.save_run`).  `server_class` is what
-    runs in place of the core, or of the bug of that name.  `fork` gives one more branch when the run gets there.
-    Raises KeyError for a bug that is not in the catalogue, ScheduleError for an ensemble too small for a drawn
-    schedule.
+    Args:
+        seed: Determines everything that the other arguments leave open.
+        servers: Number of servers, including observers. Default: the schedule's, or 5.
+        schedule: The faults to inject. Default: drawn from the seed.
+        bug: The name of a bug to plant in every server.
+        settings: The ensemble's configuration.
+        parameters: How hostile the environment is. Default: drawn from the seed.
+        save_to: An empty folder, which becomes an ordinary run folder.
+        server_class: Runs instead of the correct server or the planted bug.
+        fork: One more branch, whose seed is chosen when the run gets there.
+        watch: Receives every event that a host reports.
+
+    Raises:
+        KeyError: No planted bug has that name.
+        ScheduleError: The ensemble is too small to draw a schedule for.
     """
     settings = settings or SimulatorSettings()
     servers = servers or (schedule.servers + settings.observers if schedule is not None else 5)
     parameters = parameters or draw_parameters(seed)
     if schedule is None and not bug and server_class is None:
-        settings = _shaped(settings, servers, parameters)
+        settings = _with_observers(settings, servers, parameters)
     value = run_value(seed, servers, bug, settings)
     schedule = schedule or draw_schedule(seed, servers, settings, parameters, value)
     server_class = server_class or (bugs.load(bug) if bug else Server)
-    run = _SimulatedRun(seed, value, schedule, parameters, settings, server_class)
+    run = _Simulation(seed, value, schedule, parameters, settings, server_class)
     run.watch = watch
     run.branch(parameters.branches or (), fork)
     if save_to is not None:
-        run.world.keep(save_to)
+        run.world.open_logs(save_to)
     try:
-        run.carry_out()
+        run.execute()
     finally:
         run.world.close()
     world, record = run.world, run.record
@@ -110,7 +120,7 @@ def simulate(
         schedule=schedule,
         verdict=judge(record.ops, save_to),
         ops=record.ops,
-        reached=world.marks,
+        reached=world.coverage,
         failures=world.failures,
         seconds=world.now / SECOND,
         messages=world.network.messages,
@@ -120,15 +130,15 @@ def simulate(
     compiled.collect_young()
     if save_to is not None:
         from onethrone.harness.simulator.save_run import (
-            save_run,  # and with it the report: 0.1 s that most runs can do without
+            save_run,  # lazily: it imports the report, which takes 0.1 s
         )
 
         save_run(result, save_to)
     return result
 
 
-def _shaped(settings: SimulatorSettings, servers: int, parameters: SimulationParameters) -> SimulatorSettings:
-    """With the seed's observers, where the settings leave that open and three participants are left."""
+def _with_observers(settings: SimulatorSettings, servers: int, parameters: SimulationParameters) -> SimulatorSettings:
+    """Add the seed's observers, if the settings allow that and three voters remain."""
     if not settings.swarm or settings.observers or settings.groups:
         return settings
     return msgspec.structs.replace(settings, observers=max(0, min(parameters.observers, servers - 3)))
@@ -138,7 +148,7 @@ def schedule_for_seed(
     seed: int, servers: int, settings: SimulatorSettings, parameters: SimulationParameters
 ) -> tuple[Schedule, SimulatorSettings]:
     """The schedule and the settings that a seed is simulated with when none is given, without a planted bug."""
-    settings = _shaped(settings, servers, parameters)
+    settings = _with_observers(settings, servers, parameters)
     return draw_schedule(seed, servers, settings, parameters, run_value(seed, servers, "", settings)), settings
 
 
@@ -168,7 +178,7 @@ def run_value(seed: int, servers: int, bug: str, settings: SimulatorSettings) ->
 
 
 def _system(servers: int, bug: str, settings: SimulatorSettings) -> tuple[Onethrone, Ensemble]:
-    """What is simulated, and who takes part: n1 is server 1, and so on."""
+    """The system under test and its ensemble: n1 is server 1, and so on."""
     name_of = {sid: f"n{sid}" for sid in range(1, servers + 1)}
     ensemble = Ensemble(
         {name: Node(name, sid, address_of(sid)) for sid, name in name_of.items()},
@@ -177,7 +187,7 @@ def _system(servers: int, bug: str, settings: SimulatorSettings) -> tuple[Onethr
         {name_of[sid]: weight for sid, weight in settings.weights.items()},
         bug,
     )
-    return Onethrone(settings.of_servers(), ensemble), ensemble
+    return Onethrone(settings.server_settings(), ensemble), ensemble
 
 
 def address_of(sid: int) -> str:
@@ -196,8 +206,8 @@ def judge(ops: Iterable[Op], folder: Path | None = None) -> Verdict:
     return build_verdict(routing, History((folder or Path("simulated")) / "history.jsonl"), ops)
 
 
-class _SimulatedRun:
-    """One run while it goes on."""
+class _Simulation:
+    """A run in progress."""
 
     def __init__(
         self,
@@ -247,12 +257,12 @@ class _SimulatedRun:
         self.watch: Watch | None = None
 
     def branch(self, branches: Sequence[Branch], fork: Fork | None) -> None:
-        """Asked for before anything else, so each is the first thing of its instant."""
+        """Schedule the branches. This must come first, so that each precedes all other events of its time."""
         assert not self.world.event_queue.added
         for branch in branches:
             self.world.at(branch.at, self.reseed, branch.seed)
         if fork is not None:
-            self.world.at(fork.at, lambda: self.reseed(fork.seed_there()))
+            self.world.at(fork.at, lambda: self.reseed(fork.next_seed()))
 
     def reseed(self, seed: int) -> None:
         self.world.reseed(seed)
@@ -272,16 +282,16 @@ class _SimulatedRun:
         world = self.world
         if name == "calm":
             at_s = self.schedule.majority_at_s
-            world.network.begin_weather(world.now + round(at_s * SECOND))
+            world.network.start_noise(world.now + round(at_s * SECOND))
             self.clients.begin()
         elif name == "majority":
-            world.stormy = False
+            world.in_storm = False
         elif name == "end":
             self.clients.stop()
             self.over = True
 
-    def carry_out(self) -> None:
-        """The whole run; every op of it is in the record then."""
+    def execute(self) -> None:
+        """Run from start to end, and record every op."""
         world, record = self.world, self.record
         record.note("controller", "info", "run", self.value)
         for host in world.hosts.values():
@@ -298,7 +308,7 @@ class _SimulatedRun:
         record.note("controller", "info", "end", end)
 
     def run_schedule(self) -> str:
-        """All that takes time; why it ended early, or ""."""
+        """Elect a leader, inject the faults and read the final state. Return why the run ended early, or ""."""
         world = self.world
         world.run_while(lambda: self.waiting, round(START_S * SECOND))
         if self.waiting:

@@ -1,4 +1,4 @@
-"""A simulated run's folder: what `onethrone run` leaves, so that all that reads a run's folder reads this one too."""
+"""Saves a simulated run in the same folder layout as `onethrone run`, so that every command can read it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from onethrone.harness.simulator.simulated_run import INPUTS, NAME, RunInputs, S
 
 
 def save_run(run: SimulatedRun, folder: Path) -> None:
-    """Writes all but the servers' journals and logs, which the world wrote as it went.  OSError: no room."""
+    """Write everything but the servers' journals and logs, which the world writes during the run. Raises OSError."""
     (folder / "plan.toml").write_text(plan_of(run).to_toml(), encoding="utf-8")
     save_recipe(run, folder)
     (folder / "history.jsonl").write_bytes(run.history())
@@ -22,19 +22,19 @@ def save_run(run: SimulatedRun, folder: Path) -> None:
 
 
 def save_recipe(run: SimulatedRun, folder: Path) -> None:
-    """Writes the two files that `onethrone simulate --schedule` repeats the run from.  OSError: no room."""
+    """Write the two files from which `onethrone simulate --schedule` repeats the run. Raises OSError."""
     run.schedule.save(folder / "schedule.json")
     inputs = RunInputs(run.seed, run.servers, run.bug, run.settings, run.parameters)
     (folder / INPUTS).write_bytes(msgspec.json.format(msgspec.json.encode(inputs), indent=1) + b"\n")
 
 
 def plan_of(run: SimulatedRun) -> Plan:
-    """The run's plan; carried out by `onethrone run`, it does the same to hosts of a lab."""
+    """A plan with which `onethrone run` injects the same faults on a lab."""
     settings = run.settings
     return Plan(
         name=NAME,
         seed=run.seed,
-        system_settings=settings.of_servers(),
+        system_settings=settings.server_settings(),
         hosts=HostsPlan(simulated=run.servers),
         ensemble=EnsemblePlan(
             observers=tuple(f"n{run.servers - n}" for n in reversed(range(settings.observers))),

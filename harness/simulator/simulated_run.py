@@ -1,4 +1,4 @@
-"""What a simulated run is made of beside its seed, and how it ended."""
+"""The settings and the result of a simulated run, and the file `simulated.json`, which holds its inputs."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from onethrone.nemesis.schedule import SEED_MAX, SERVERS_MAX, SERVERS_MIN, Sched
 
 DURATION_S = 60.0
 NAME = "simulated"
-"""The name of every simulated run, and so of the folder that it is kept in."""
+"""The name of every simulated run, and of its folder in the results."""
 
 
 class SimulatorSettings(msgspec.Struct, frozen=True):
-    """An ensemble's settings, those of a lab's by default."""
+    """An ensemble's configuration. The defaults are those of a lab."""
 
     tick_ms: int = 500
     init_limit: int = 4
@@ -41,14 +41,14 @@ class SimulatorSettings(msgspec.Struct, frozen=True):
     swarm: bool = True
     """Whether a seed whose schedule is drawn for the correct server may turn some of the servers into observers."""
 
-    def of_servers(self) -> ZooKeeperSettings:
-        """Those that a server on a host would be configured with."""
+    def server_settings(self) -> ZooKeeperSettings:
+        """The equivalent configuration for a server on a host."""
         return ZooKeeperSettings(self.tick_ms, self.init_limit, self.sync_limit, self.max_notification_interval_ms)
 
 
 @dataclass(frozen=True)
 class SimulatedRun:
-    """How a simulated run ended."""
+    """The inputs and the result of a finished run."""
 
     seed: int
     servers: int
@@ -57,18 +57,18 @@ class SimulatedRun:
     schedule: Schedule
     verdict: Verdict
     settings: SimulatorSettings
-    """As they were: with the seed's own observers."""
+    """The effective settings, including the observers that the seed chose."""
     ops: list[Op] = field(repr=False)
     reached: dict[str, int]
-    """Coverage marks that were reached, and how often."""
+    """How often each coverage point was reached."""
     failures: list[str]
     """Cores that raised, and disks that did not load."""
     seconds: float
-    """Simulated."""
+    """The length of the run in simulated time."""
     messages: int
-    """Delivered between servers."""
+    """Number of messages delivered between servers."""
     steps: int
-    """Of all cores."""
+    """Number of steps of all protocol cores."""
 
     def history(self) -> bytes:
         """The history file."""
@@ -84,14 +84,11 @@ class SimulatedRun:
         return self.verdict.broken
 
 
-# `simulated.json`: what a simulated run is a function of, beside its schedule.
-
 INPUTS = "simulated.json"
 
 
 class RunInputs(msgspec.Struct, frozen=True):
-    """The file `simulated.json` of a run's folder: what the run is a function of, beside its schedule; and its knobs,
-    which follow from the seed, for people to read."""
+    """The file `simulated.json`. Together with `schedule.json` it determines the run."""
 
     seed: int
     servers: int
@@ -100,8 +97,8 @@ class RunInputs(msgspec.Struct, frozen=True):
     parameters: SimulationParameters
 
     @staticmethod
-    def beside(folder: Path) -> RunInputs | None:
-        """Those of a run's folder; None where it is not a simulated run's."""
+    def load(folder: Path) -> RunInputs | None:
+        """Read the inputs of a run folder; None if the run was not simulated. Raises UsageError for a bad file."""
         file = folder / INPUTS
         try:
             inputs = msgspec.convert(with_current_keys(msgspec.json.decode(files.read(file))), RunInputs)
@@ -111,11 +108,11 @@ class RunInputs(msgspec.Struct, frozen=True):
             raise UsageError(f"{file}: cannot be read: {error.strerror}") from None
         except JSON_ERRORS as error:
             raise UsageError(describe_json_error(error), where=str(file), remedy="Restore the run's file.") from None
-        for key, (least, most) in _BOUNDS.items():
+        for key, (low, high) in _BOUNDS.items():
             number = attrgetter(key)(inputs)
-            if not least <= number <= most:
+            if not low <= number <= high:
                 raise UsageError(
-                    f"from {least} to {most}, not {number}", where=f"{file}: {key}", remedy="Restore the run's file."
+                    f"from {low} to {high}, not {number}", where=f"{file}: {key}", remedy="Restore the run's file."
                 )
         branches = inputs.parameters.branches or ()
         times = [at for at, _ in branches]  # of two branches at one instant, the later one counts
@@ -145,4 +142,4 @@ _BOUNDS = {
     "settings.observers": (0, 50),
     "settings.duration_s": (0, 86_400),
 }
-"""Those of the options, and of a plan's settings."""
+"""The same ranges as for the command line and for plans."""

@@ -1,7 +1,7 @@
-"""What a schedule, or a run's folder, says of the runs that are to come: faults, ensemble, settings, and planted bug.
+"""Reads a schedule or a run folder as the starting point for simulated runs: faults, ensemble, settings, planted bug.
 
-given(Path("results/latest"))            a run, simulated or on hosts: all that it was
-given(Path("tests/schedules/x.json"))   a schedule alone: its faults and the number of its servers
+load_source_run(Path("results/latest"))     a run, simulated or from hosts
+load_source_run(Path("schedule.json"))      only the faults and the number of servers
 """
 
 from __future__ import annotations
@@ -32,46 +32,45 @@ DURATION_MAX_S = 86_400.0
 
 
 class SourceRun(msgspec.Struct, frozen=True):
-    """The schedule, and where it is a run's, what else that run was."""
+    """A schedule, and what is known about the run that it came from."""
 
     schedule: Schedule | None = None
     seed: int | None = None
-    """A simulated run's."""
+    """None unless the run was simulated."""
     servers: int = 0
     settings: SimulatorSettings = SimulatorSettings()
     bug: str = ""
     broken: tuple[str, ...] = ()
     """Promises that the run broke, that of the first violation first."""
     parameters: SimulationParameters | None = None
-    """A simulated run's; after shrinking they are not those of its seed any more."""
-    of_a_run: bool = False
-    """Whether a run's files stand beside the schedule."""
-    left_out: tuple[str, ...] = ()
-    """What the plan of a run on hosts sets, and the simulator has not."""
+    """None unless the run was simulated. After shrinking they differ from those that the seed draws."""
+    is_run: bool = False
+    """Whether the schedule is part of a run folder."""
+    ignored: tuple[str, ...] = ()
+    """The keys of the run's plan that the simulator does not support."""
 
     def differences(self, bug: str) -> list[str]:
-        """Sentences on how simulated runs with this planted bug ("" for none) differ from the run that was given."""
-        found = []
-        if self.of_a_run and bug != self.bug:
-            found.append(f"this run tested {_server(self.bug)}; what follows is about {_server(bug)}")
-        if self.left_out:
-            found.append(f"the simulator ignores {join_names([*self.left_out])} of this run's plan")
-        return found
+        """Warnings on how simulated runs with this planted bug ("" for none) differ from this run."""
+        differences = []
+        if self.is_run and bug != self.bug:
+            differences.append(
+                f"this run tested {_describe_server(self.bug)}; what follows is about {_describe_server(bug)}"
+            )
+        if self.ignored:
+            differences.append(f"the simulator ignores {join_names([*self.ignored])} of this run's plan")
+        return differences
 
     def parameters_for(self, seed: int) -> SimulationParameters | None:
-        """Those to run this seed with; None: its own."""
+        """The parameters for this seed; None if it should draw its own."""
         return self.parameters if seed == self.seed else None
 
 
-def _server(bug: str) -> str:
+def _describe_server(bug: str) -> str:
     return {"": "the correct server", "all": "each planted bug"}.get(bug, f"the planted bug {bug}")
 
 
 def load_source_run(path: Path) -> SourceRun:
-    """A schedule's file, or a run's folder with what stands beside it.
-
-    Raises UsageError, also for a run of any system but the one that the simulator runs.
-    """
+    """Read a schedule file or a run folder. Raises UsageError, also if the run tested another system."""
     file = path / "schedule.json" if path.is_dir() else path
     if not file.is_file():
         raise UsageError(f"{path}: there is no schedule; give a schedule.json, or the folder of a run")
@@ -81,7 +80,7 @@ def load_source_run(path: Path) -> SourceRun:
         replayable = any(file.parent.glob("*/journal.jsonl"))  # such as a run of `explore --servers 2`
         remedy = f"`onethrone replay {shlex.quote(str(file.parent))}` repeats the run from its journals."
         raise UsageError(str(error), remedy=remedy if replayable else "") from None
-    found = _beside(file.parent, schedule)
+    source = _read_folder(file.parent, schedule)
     if schedule.duration_s > DURATION_MAX_S:
         raise UsageError(
             f"{schedule.duration_s:g} s is longer than a simulated run may be",
@@ -89,37 +88,37 @@ def load_source_run(path: Path) -> SourceRun:
             remedy=f"Give a schedule of at most {DURATION_MAX_S:.0f} s.",
         )
     check_events(schedule, events_of(registry.create(registry.DEFAULT, None, Ensemble({}))), str(file))
-    return msgspec.structs.replace(found, broken=broken_promises(file.with_name("results.json")) or ())
+    return msgspec.structs.replace(source, broken=broken_promises(file.with_name("results.json")) or ())
 
 
-def _beside(folder: Path, schedule: Schedule) -> SourceRun:
-    """What the best witness in the schedule's folder says of the run."""
-    if (inputs := RunInputs.beside(folder)) is not None:
+def _read_folder(folder: Path, schedule: Schedule) -> SourceRun:
+    """Read the most informative file next to the schedule: simulated.json, the plan, or the history."""
+    if (inputs := RunInputs.load(folder)) is not None:
         seed, parameters = inputs.seed, inputs.parameters
         return SourceRun(
-            schedule, seed, inputs.servers, inputs.settings, inputs.bug, parameters=parameters, of_a_run=True
+            schedule, seed, inputs.servers, inputs.settings, inputs.bug, parameters=parameters, is_run=True
         )
     if (folder / "plan.toml").is_file():
-        return _of_plan(folder / "plan.toml", schedule)
+        return _read_plan(folder / "plan.toml", schedule)
     if (tested := run_op.system_under_test(folder)) is None:
         return SourceRun(schedule, servers=schedule.servers)
     if tested.system != registry.DEFAULT:
         raise _not_simulated(folder, tested.system, "--hosts", "HOSTS", "--system", "SYSTEM")
-    return SourceRun(schedule, servers=schedule.servers, bug=tested.bug, of_a_run=True)
+    return SourceRun(schedule, servers=schedule.servers, bug=tested.bug, is_run=True)
 
 
 def _not_simulated(folder: Path, system: str, *options: str) -> UsageError:
-    again = shlex.join(["onethrone", "run", "--schedule", str(folder), *options])
+    command = shlex.join(["onethrone", "run", "--schedule", str(folder), *options])
     return UsageError(
         f"this run tested {system}, and the simulator runs only Onethrone's own server",
         where=str(folder),
-        remedy=f"Repeat its faults on hosts with `{again}`. To try them on our own server instead, "
+        remedy=f"Repeat its faults on hosts with `{command}`. To try them on our own server instead, "
         "copy schedule.json to another folder.",
     )
 
 
-def _of_plan(path: Path, schedule: Schedule) -> SourceRun:
-    """What a run on hosts was: its ensemble's settings, and its planted bug."""
+def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
+    """Read the ensemble's settings and the planted bug from the plan of a run on hosts."""
     from onethrone.harness.plan import checks
     from onethrone.harness.plan import schema as plans
     from onethrone.harness.plan.file import read
@@ -143,13 +142,13 @@ def _of_plan(path: Path, schedule: Schedule) -> SourceRun:
         "never": plan.nemesis.never,
         "settle_s": plan.nemesis.settle_s,
     }
-    left_out = tuple(name for name, is_set in unsimulated.items() if is_set)
+    ignored = tuple(name for name, is_set in unsimulated.items() if is_set)
     servers, settings = len(plans.host_names(plan)), ensembles.settings_from_plan(plan)
-    return SourceRun(schedule, None, servers, settings, plan.ensemble.bug, of_a_run=True, left_out=left_out)
+    return SourceRun(schedule, None, servers, settings, plan.ensemble.bug, is_run=True, ignored=ignored)
 
 
 def broken_promises(path: Path) -> tuple[str, ...] | None:
-    """The promises that a run's verdict says were broken; None where there is no verdict."""
+    """The broken promises in a results.json, the earliest violation first; None if it holds no verdict."""
     try:
         results = json.loads(files.read(path))["results"]
         broken = {name: result for name, result in results.items() if result.get("judged", True)}

@@ -25,7 +25,7 @@ def _verdict_line(tally: SweepTally) -> str:
         promises = ", ".join(f"{promise} in {count}" for promise, count in sorted(tally.broken.items()))
         return f"Invalid: {tally.counts[False]} of {seen}: {promises}."
     if tally.valid == "unknown":
-        reasons = [*tally.troubles]
+        reasons = [*tally.problems]
         if tally.counts["unknown"]:
             first = next((ended for ended in tally.failing), None)
             why = f" (seed {first.seed}: {first.summary.strip().splitlines()[-1]})" if first else ""

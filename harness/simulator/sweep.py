@@ -1,19 +1,19 @@
 """Many seeds on many cores: batches of simulated runs on an executor of `concurrent.futures`.
 
-The model.  A sweep hands out batches of seeds and counts what comes back.  The executor is a pool of processes here,
-or Dask's on a cluster.  What travels is small: a `Spec` and seeds go out, and for each seed comes back how it ended; a
-run is a function of its seed, so a failing one is simply run again here to keep its folder.  The rules:
+The model.  A sweep submits batches of seeds and counts the results.  The executor is a pool of processes here,
+or Dask's on a cluster.  Little data travels: a `SweepSpec` and seeds go out, and a `SeedResult` comes back for each.  A
+run is a function of its seed, so a failing one is simply run again here to save its folder.  The rules:
 
-1.  Every seed is counted once.  A batch whose worker died is handed out again; only what came back is counted.
+1.  Every seed is counted once.  A batch whose worker died is submitted again.
 2.  A batch that keeps killing its workers is halved, and tried by itself, until the seed that does it is found; that
     seed is `unknown`, and the sweep with it.
-3.  A cluster that is gone (no scheduler, or no worker left) ends the sweep: what was counted is said, and it is
+3.  A cluster that is gone (no scheduler, or no worker left) ends the sweep: it reports its counts so far, and is
     `unknown`.
 4.  Invalid beats unknown beats valid.  A run in which a server failed is unknown at best, as in a campaign.
 5.  The canary.  A planted bug is run over some of the seeds (`CANARY`).  If it is not found, the harness is blind, and
     the verdict is unknown, whatever else was seen.
 6.  In a guided sweep each seed is a search of many runs (`harness.simulator.guided`), and ends as the worst of them.
-    A worker sends the search back every `SLICE_S`, and it is handed out again.  So its runs count as they are made, and
+    A worker sends the search back every `SLICE_S`, and it is submitted again.  So its runs count as they are made, and
     a search that the time limit or Ctrl-C cuts short ends as the worst of its runs so far.
 
 Example: `Sweep(SweepSpec(), range(1000), jobs=2).run()` is a thousand chaotic minutes, judged.
@@ -47,15 +47,15 @@ from onethrone.harness.simulator.worker import make_processes
 from onethrone.nemesis.schedule import Schedule
 
 BATCH = 8
-"""Seeds of a batch: enough work that handing it out costs little (one seed takes 0.03 s, compiled)."""
+"""Seeds per batch: enough to make the cost of submitting it small (one seed takes 0.03 s, compiled)."""
 BATCHES_WAITING = 2
-"""Beside the one that a worker is at, so that it never waits for us."""
+"""Batches queued for each worker besides its current one, so that it never idles."""
 SLICE_S = 2.0
 """Seconds that a worker spends on a guided search before it sends it back."""
 TRIES = 3
 """Maximum number of times that a seed, run alone, may kill its worker before it is abandoned."""
 LISTED_MAX = 100
-"""Failing seeds that are named; the rest is counted."""
+"""Maximum number of failing seeds to list. The rest are only counted."""
 
 CONNECT_S = 20
 """For the scheduler of a cluster to answer."""
@@ -86,7 +86,7 @@ class SweepSpec(NamedTuple):
 
 
 class SeedResult(NamedTuple):
-    """How the run of one seed ended."""
+    """The result of one seed."""
 
     seed: int
     valid: Valid
@@ -100,21 +100,21 @@ class SeedResult(NamedTuple):
     """Cores that raised, disks that did not load, or the simulator's own failure."""
     runs: int = 1
     recipe: RunRecipe | None = None
-    """Of the run that decided a guided search which is not valid."""
+    """For a guided search that is not valid: the inputs of the run that decided it."""
     codes: tuple[str, ...] = ()
-    """Of its violations, each once."""
+    """The distinct codes of its violations."""
     longest: LongestTimes = LongestTimes()
 
 
 class PausedSearch(NamedTuple):
-    """A guided search between two slices: how it would end now, and its pickled state, which only workers read."""
+    """A guided search between two slices: its result so far, and its pickled state, which only workers read."""
 
     so_far: SeedResult
     state: bytes
 
 
 class Batch(NamedTuple):
-    """Seeds to be run, and how often a worker has died of them so far."""
+    """Seeds to run, and how many workers have died running them."""
 
     spec: SweepSpec
     seeds: tuple[int, ...]
@@ -125,32 +125,32 @@ class Batch(NamedTuple):
 
 
 class BatchResult(NamedTuple):
-    ended: tuple[SeedResult, ...]
+    results: tuple[SeedResult, ...]
     reached: dict[str, int]
     took_s: float
     paused: PausedSearch | None = None
 
 
 def run_batch(batch: Batch) -> BatchResult:
-    """Runs the seeds, one after the other: this is what travels to a worker."""
-    began = time.process_time()
+    """Run the seeds of a batch. This is the task that a worker executes."""
+    started = time.process_time()
     reached: Counter[str] = Counter()
-    ended, paused = [], None
+    results, paused = [], None
     for seed in batch.seeds:
         try:
             outcome = _run_seed(batch, seed, reached)
             if isinstance(outcome, PausedSearch):
                 paused = outcome
             else:
-                ended.append(outcome)
+                results.append(outcome)
         except Exception:  # noqa: BLE001 - a defect of the simulator must name its seed, and lose no other
             text = traceback.format_exc()
-            ended.append(SeedResult(seed, "unknown", (), "the simulator failed: " + text, 0.0, 0, (text,)))
-    return BatchResult(tuple(ended), dict(reached), time.process_time() - began, paused)
+            results.append(SeedResult(seed, "unknown", (), "the simulator failed: " + text, 0.0, 0, (text,)))
+    return BatchResult(tuple(results), dict(reached), time.process_time() - started, paused)
 
 
 def classify(run: SimulatedRun) -> tuple[Valid, str]:
-    """What a sweep makes of a run, and why, unless it is valid."""
+    """The verdict of a run for a sweep, and the reason if it is not valid."""
     if run.valid is not True:
         return run.valid, run.verdict.summary
     if run.failures:
@@ -174,9 +174,11 @@ def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedResult | Pa
             messages=worst.messages + run.messages,
             longest=worst.longest | run.verdict.longest,
         )
-        valid, why = classify(run)
+        valid, reason = classify(run)
         if combine((worst.valid, valid)) != worst.valid:
-            worst = worst._replace(valid=valid, broken=tuple(run.broken), summary=why, failures=tuple(run.failures[:3]))
+            worst = worst._replace(
+                valid=valid, broken=tuple(run.broken), summary=reason, failures=tuple(run.failures[:3])
+            )
             codes = tuple(dict.fromkeys(violation.code for violation in run.verdict.violations))
             worst = worst._replace(recipe=recipe if spec.guided else None, codes=codes)
         if valid is False:
@@ -188,7 +190,7 @@ def _run_seed(batch: Batch, seed: int, reached: Counter[str]) -> SeedResult | Pa
 
 @dataclass
 class SweepTally:
-    """What a sweep has seen so far."""
+    """The totals of a sweep so far."""
 
     counts: Counter[Valid] = field(default_factory=Counter)
     failing: list[SeedResult] = field(default_factory=list)
@@ -201,19 +203,19 @@ class SweepTally:
     simulations: int = 0
     """Runs of all seeds; a guided search has many."""
     searching: list[SeedResult] = field(default_factory=list)
-    """How the guided searches that are under way would end now.  No other field counts them yet."""
+    """The results so far of unfinished guided searches. No other field counts them yet."""
     seconds: float = 0.0
     messages: int = 0
     longest: LongestTimes = field(default_factory=LongestTimes)
     core_s: float = 0.0
-    """What the workers took of their cores' time."""
+    """CPU seconds of all workers."""
     wall_s: float = 0.0
     canary_runs: int = 0
     canary_found: int = 0
     deaths: int = 0
     """Workers that died."""
-    troubles: list[str] = field(default_factory=list)
-    """Why the verdict is at best unknown, beside what the runs say."""
+    problems: list[str] = field(default_factory=list)
+    """Reasons, other than the runs' verdicts, why the sweep is unknown at best."""
 
     @property
     def runs(self) -> int:
@@ -222,30 +224,30 @@ class SweepTally:
     @property
     def valid(self) -> Valid:
         verdict = combine(self.counts)
-        if verdict is not False and (self.troubles or not self.runs):
+        if verdict is not False and (self.problems or not self.runs):
             return "unknown"
         return verdict
 
     def add(self, batch: Batch, done: BatchResult) -> None:
         self.core_s += done.took_s
         if batch.canary:
-            self.canary_runs += len(done.ended)
-            self.canary_found += sum(ended.valid is False for ended in done.ended)
+            self.canary_runs += len(done.results)
+            self.canary_found += sum(result.valid is False for result in done.results)
             return
         self.reached.update(done.reached)
-        for ended in done.ended:
-            self.counts[ended.valid] += 1
-            self.simulations += ended.runs
-            self.seconds += ended.seconds
-            self.messages += ended.messages
-            self.longest |= ended.longest
-            self.broken.update(ended.broken)
-            self.codes.update(ended.codes)
-            if ended.valid is not True:
-                self.failing.append(ended)
+        for result in done.results:
+            self.counts[result.valid] += 1
+            self.simulations += result.runs
+            self.seconds += result.seconds
+            self.messages += result.messages
+            self.longest |= result.longest
+            self.broken.update(result.broken)
+            self.codes.update(result.codes)
+            if result.valid is not True:
+                self.failing.append(result)
         if len(self.failing) > LISTED_MAX:
             # Those that broke a promise first; results come in any order, and the lowest seeds are named.
-            self.failing.sort(key=lambda ended: (ended.valid is not False, ended.seed))
+            self.failing.sort(key=lambda result: (result.valid is not False, result.seed))
             del self.failing[LISTED_MAX:]
 
 
@@ -262,7 +264,7 @@ class Sweep:
         scheduler: str = "",
         watch: Callable[[SweepTally], None] = lambda tally: None,
     ) -> None:
-        """`scheduler`: the address of a Dask scheduler, in place of `jobs` processes; `watch` is told of progress."""
+        """`scheduler`: the address of a Dask scheduler, in place of `jobs` processes; `watch` receives the progress."""
         self.tally = SweepTally()
         self._spec = spec
         self._seeds = iter(seeds)
@@ -270,57 +272,62 @@ class Sweep:
         self._until_s = until_s
         self._scheduler = scheduler
         self._watch = watch
-        self._again: deque[Batch] = deque()
+        self._retries: deque[Batch] = deque()
         self._paused: deque[Batch] = deque()
-        self._under_way: dict[Future[BatchResult], Batch] = {}
+        self._in_flight: dict[Future[BatchResult], Batch] = {}
         self._fresh = self._batches()
 
     def run(self) -> SweepTally:
         tally = self.tally
-        began = heard = time.monotonic()
+        started = last_result_at = time.monotonic()
         pool = make_pool(self._workers, self._scheduler)
         try:
             with signals.handled((signal.SIGTERM, signal.SIGHUP), signals.interrupt):
                 while True:
-                    time_is_up = time.monotonic() - began >= self._until_s
-                    if not self._hand_out(pool.executor, time_is_up) and not self._under_way:
+                    time_is_up = time.monotonic() - started >= self._until_s
+                    if not self._submit(pool.executor, time_is_up) and not self._in_flight:
                         break
-                    done, _ = wait(self._under_way, timeout=0.5, return_when=FIRST_COMPLETED)
+                    done, _ = wait(self._in_flight, timeout=0.5, return_when=FIRST_COMPLETED)
                     broken = False
                     for future in done:
-                        broken |= self._take(future, self._under_way.pop(future))
+                        broken |= self._collect(future, self._in_flight.pop(future))
                     if broken:
-                        pool = self._replace(pool)
+                        pool = self._restart(pool)
                     if done:
-                        heard = time.monotonic()
-                    elif time.monotonic() - heard > SILENCE_S:
+                        last_result_at = time.monotonic()
+                    elif time.monotonic() - last_result_at > SILENCE_S:
                         pool.check()
-                        heard = time.monotonic()
-                    tally.wall_s = time.monotonic() - began
+                        last_result_at = time.monotonic()
+                    tally.wall_s = time.monotonic() - started
                     tally.searching = [so_far for batch, so_far in self._unfinished() if not batch.canary]
                     self._watch(tally)
         except KeyboardInterrupt:
-            tally.troubles.append("it was interrupted")
+            tally.problems.append("it was interrupted")
             pool.abandon()
         except ClusterGone as error:
-            tally.troubles.append(f"the cluster is gone: {error}")
+            tally.problems.append(f"the cluster is gone: {error}")
         finally:
             pool.close()
-            tally.wall_s = time.monotonic() - began
+            tally.wall_s = time.monotonic() - started
+        self._finish()
+        return tally
+
+    def _finish(self) -> None:
+        """Count the unfinished guided searches, and check the canary."""
+        tally = self.tally
         for batch, so_far in self._unfinished():
             tally.add(batch, BatchResult((so_far,), {}, 0.0))
         tally.searching = []
         if tally.runs and not self._spec.bug and not tally.canary_found:
             runs = plural(tally.canary_runs, "run")
-            tally.troubles.append(
+            tally.problems.append(
                 f"the canary {CANARY!r}, a planted bug, was not found in {runs}: the harness is blind"
             )
-        return tally
 
     # ---- batches ---------------------------------------------------------------------------------------------------
 
     def _batches(self) -> Iterator[Batch]:
-        """The sweep's seeds as they are handed out, with the canary's among them."""
+        """The batches of the sweep, with the canary's among them."""
         canary = SweepSpec(min(self._spec.servers, 5), bug=CANARY, guided=self._spec.guided)
         size = 1 if self._spec.guided else BATCH
         for number in itertools.count():
@@ -332,19 +339,19 @@ class Sweep:
             yield Batch(self._spec, seeds)
 
     def _unfinished(self) -> list[tuple[Batch, SeedResult]]:
-        """The guided searches that have begun, and how each would end now."""
-        batches = (*self._paused, *self._again, *self._under_way.values())
+        """The unfinished guided searches, with their results so far."""
+        batches = (*self._paused, *self._retries, *self._in_flight.values())
         return [(batch, batch.paused.so_far) for batch in batches if batch.paused is not None]
 
-    def _hand_out(self, executor: Executor, time_is_up: bool) -> bool:
-        """Keep the workers busy; False when there is nothing left to hand out."""
+    def _submit(self, executor: Executor, time_is_up: bool) -> bool:
+        """Keep the workers busy. Return False when no batch is left to submit."""
         waiting = 0 if self._spec.guided else BATCHES_WAITING  # a search takes seconds, and would outlast `until_s`
         while True:
-            suspect = bool(self._again) and self._again[0].deaths >= 2
-            if len(self._under_way) >= (1 if suspect or self._alone() else self._workers * (1 + waiting)):
+            suspect = bool(self._retries) and self._retries[0].deaths >= 2
+            if len(self._in_flight) >= (1 if suspect or self._suspect_in_flight() else self._workers * (1 + waiting)):
                 return True
-            if self._again:
-                batch = self._again.popleft()
+            if self._retries:
+                batch = self._retries.popleft()
             elif self._paused and not time_is_up:
                 batch = self._paused.popleft()
             else:
@@ -353,56 +360,56 @@ class Sweep:
                     return False
                 batch = fresh
             try:
-                self._under_way[executor.submit(run_batch, batch)] = batch
+                self._in_flight[executor.submit(run_batch, batch)] = batch
             except BrokenProcessPool:
                 failed: Future[BatchResult] = Future()
                 failed.set_exception(BrokenProcessPool("a worker died"))
-                self._under_way[failed] = batch
+                self._in_flight[failed] = batch
                 return True
 
-    def _alone(self) -> bool:
-        """A batch that may kill its worker is under way, and nothing beside it may be blamed."""
-        return any(batch.deaths >= 2 for batch in self._under_way.values())
+    def _suspect_in_flight(self) -> bool:
+        """Whether a batch that may kill its worker is running. It runs alone, so no other is blamed."""
+        return any(batch.deaths >= 2 for batch in self._in_flight.values())
 
-    def _take(self, future: Future[BatchResult], batch: Batch) -> bool:
-        """Count what came back.  True when the worker died instead."""
+    def _collect(self, future: Future[BatchResult], batch: Batch) -> bool:
+        """Count a batch's results. Return True if its worker died instead."""
         try:
             done = future.result()
         except (BrokenProcessPool, CancelledError) as _:
-            self._died(batch)
+            self._retry(batch)
             return True
         except Exception as error:
             if type(error).__name__ not in ("KilledWorker", "FutureCancelledError", "CommClosedError"):
                 raise
-            self._died(batch)  # Dask tried the batch on several workers, and each died
+            self._retry(batch)  # Dask tried the batch on several workers, and each died
             return False
         self.tally.add(batch, done)
         if done.paused is not None:
             self._paused.append(batch._replace(deaths=0, paused=done.paused))
         return False
 
-    def _died(self, batch: Batch) -> None:
+    def _retry(self, batch: Batch) -> None:
         self.tally.deaths += 1
         batch = batch._replace(deaths=batch.deaths + 1)
         middle = len(batch.seeds) // 2
         if batch.deaths > 2 and middle:
-            self._again.extend(batch._replace(seeds=part) for part in (batch.seeds[:middle], batch.seeds[middle:]))
+            self._retries.extend(batch._replace(seeds=part) for part in (batch.seeds[:middle], batch.seeds[middle:]))
         elif batch.deaths > 2 + TRIES:
             text = f"its worker died {TRIES} times"
             self.tally.add(
                 batch, BatchResult((SeedResult(batch.seeds[0], "unknown", (), text, 0.0, 0, (text,)),), {}, 0.0)
             )
         else:
-            self._again.append(batch)
+            self._retries.append(batch)
 
-    def _replace(self, pool: Pool) -> Pool:
-        """A pool in which a process died is of no use any more: all that was under way is handed out again."""
-        for future, batch in list(self._under_way.items()):
-            del self._under_way[future]
+    def _restart(self, pool: Pool) -> Pool:
+        """Replace a pool in which a process died, and queue its unfinished batches again."""
+        for future, batch in list(self._in_flight.items()):
+            del self._in_flight[future]
             if future.done() and not future.cancelled() and future.exception() is None:
-                self._take(future, batch)
+                self._collect(future, batch)
             else:
-                self._died(batch)
+                self._retry(batch)
         pool.close()
         return make_pool(self._workers, self._scheduler)
 
@@ -471,12 +478,11 @@ def connect(scheduler: str) -> Any:
 # ---- figures ---------------------------------------------------------------------------------------------------------
 
 
-def wilson(hits: int, of: int, z: float = 1.96) -> tuple[float, float]:
-    """Wilson's interval of a share, at 95 % (Wilson, 1927): it stays within 0..1, also for few runs."""
-    if not of:
+def wilson(hits: int, total: int) -> tuple[float, float]:
+    """Wilson's 95 % confidence interval for a proportion. It stays within 0 and 1 even for few runs."""
+    if not total:
         return 0.0, 1.0
-    share = hits / of
-    middle = share + z * z / (2 * of)
-    half = z * math.sqrt(share * (1 - share) / of + z * z / (4 * of * of))
-    scale = 1 + z * z / of
-    return max(0.0, (middle - half) / scale), min(1.0, (middle + half) / scale)
+    from scipy.stats import binomtest  # lazily: the import takes about a second
+
+    interval = binomtest(hits, total).proportion_ci(method="wilson")
+    return float(interval.low), float(interval.high)

@@ -1,7 +1,6 @@
-"""What a simulated world is made of: hosts, the processes on them, the links between these, and time.
+"""The parts of a simulation: hosts, their server processes, the links between them, and time.
 
-The model.  Things happen in the order of time, and those of one instant in the order in which they were asked for.
-`network` moves messages over this ground, and `world` lives on it: it steps the cores and performs their effects.
+`network` moves messages over this topology. `world` steps the protocol cores and performs their effects.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from onethrone.node.wire.messages import Message
 
 
 class LinkEnd:
-    """The end of a pipe's messages: a FIN or a reset that comes after them."""
+    """A FIN or a reset, which follows the last message of a pipe."""
 
     def __init__(self, reason: str) -> None:
         self.reason = reason
@@ -33,7 +32,7 @@ FIN, RESET = LinkEnd("closed by the peer"), LinkEnd("reset by the peer")
 
 
 class Path:
-    """What one direction between two hosts does to packets."""
+    """One direction between two hosts: its delay, and the faults that affect its packets."""
 
     __slots__ = ("base", "blocked", "busy_until", "delay", "disturbed", "faults", "held", "held_until", "hit",
                  "holds", "jitter", "lost", "passed", "rate", "reorder", "slow")  # fmt: skip
@@ -42,11 +41,11 @@ class Path:
         self.base = base
         """Median delay."""
         self.blocked = 0
-        """How many faults drop everything."""
+        """Number of active faults that drop all packets."""
         self.disturbed = False
-        """Anything below is set."""
+        """Whether any of the fields below is in effect."""
         self.faults: dict[str, tuple[Callable[[Path, dict[str, Any]], None], dict[str, Any]]] = {}
-        """Degrading faults in force: by id, what the fault adds to the sum, and its parameters."""
+        """Active degrading faults by id: the function that applies the fault to this path, and its parameters."""
         self.passed = 1.0
         """The share of packets that no fault loses."""
         self.lost = 0.0
@@ -55,14 +54,14 @@ class Path:
         self.busy_until = 0
         self.held_until = 0
         self.holds = 0
-        """How many faults hold everything up; each blocks the path, too."""
+        """Number of active faults that hold all packets. Each also counts in `blocked`."""
         self.held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
-        """What they hold beside the messages of open connections: what happens when it arrives."""
+        """Held packets that belong to no open connection, each as a callback with its arguments."""
         self.hit = 0
-        """How many packets were lost or late here, by any fault."""
+        """Number of packets that faults have dropped or delayed."""
 
-    def add_up(self) -> None:
-        """What the faults in force do together."""
+    def combine_faults(self) -> None:
+        """Recompute the combined effect of the active faults."""
         self.passed = 1.0
         self.delay = self.jitter = self.rate = self.slow = 0
         self.reorder = (0.0, 0)
@@ -83,9 +82,9 @@ class Pipe:
         self.other = self
         """The other end, once there is one."""
         self.process: SimulatedProcess | None = None
-        """Whose it is, while it is open.  So nothing here keeps a dead server in memory."""
+        """The owner, while the pipe is open. A closed pipe does not keep a dead server in memory."""
         self.conn = 0
-        """What its process calls it; 0 until the process has heard of it."""
+        """The owner's id for the connection; 0 until the owner has been notified of it."""
         self.path = path
         self.back = back
         self.queue: list[Message | LinkEnd] = []
@@ -93,7 +92,7 @@ class Pipe:
         """When the last message arrives."""
         self.stalled = False
         self.since = 0
-        """Since when something is unacknowledged, or 0."""
+        """The time since which data has been unacknowledged, or 0."""
         self.unacked = 0
         self.rto = 0
 
@@ -101,8 +100,8 @@ class Pipe:
     def open(self) -> bool:
         return self.process is not None
 
-    def take(self) -> Message | LinkEnd:
-        """The first message leaves the queue."""
+    def pop(self) -> Message | LinkEnd:
+        """Remove and return the first message."""
         if len(self.queue) > 1:
             return self.queue.pop(0)
         only = self.queue[0]
@@ -122,7 +121,7 @@ class Pipe:
 class SimulatedLink:
     """One connection, with the `Pipe`s of its two ends."""
 
-    __slots__ = ("accepted_at", "acceptor", "dead", "dialler", "port", "silently", "up")
+    __slots__ = ("accepted_at", "acceptor", "dead", "dialer", "port", "silently", "up")
 
     def __init__(self, port: str, there: Path, back: Path) -> None:
         self.port = port
@@ -130,15 +129,15 @@ class SimulatedLink:
         self.dead = False
         """Nothing arrives any more."""
         self.silently = False
-        """... and an end that sends is told so."""
+        """The link died without notice: the next end that sends gets a reset."""
         self.accepted_at = 0
         """0 until it is accepted."""
-        self.dialler, self.acceptor = Pipe(self, there, back), Pipe(self, back, there)
-        self.dialler.other, self.acceptor.other = self.acceptor, self.dialler
+        self.dialer, self.acceptor = Pipe(self, there, back), Pipe(self, back, there)
+        self.dialer.other, self.acceptor.other = self.acceptor, self.dialer
 
 
 class ClientRead:
-    """A client asks the server for what it has; `answer(process)` is called when the server gets to it."""
+    """A client's read. `answer(process)` is called when the server handles it."""
 
     def __init__(self, answer: Callable[[SimulatedProcess], None]) -> None:
         self.answer = answer
@@ -152,59 +151,75 @@ class SimulatedHost:
         self.config = config
         self.address = address
         self.clock = clock
-        self.clock_base = clock.lead
+        self.clock_base = clock.offset
         self.disk = Disk(Durable(0, 0, 0, b"", ()))
-        """What its files hold, for whoever reads them now."""
+        """The contents of its files, including unsynced writes."""
         self.unsynced: PageCache | None = None
-        """What a power cut would take back; None: its server syncs all that it writes."""
+        """The writes that a power cut would lose; None if the server syncs every write."""
         self.loses_power = False
         """Its server dies with the whole host."""
-        self.forgot = False
-        """A power cut took something back since its server started last."""
+        self.lost_writes = False
+        """Whether the disk has lost writes since the server last started."""
         self.process: SimulatedProcess | None = None
-        self.lives = 0
+        self.starts = 0
         self.down: dict[str, None] = {}
         """Faults that hold its server down."""
         self.paused: dict[str, None] = {}
         """Faults that hold its server paused."""
         self.unwritable: dict[str, str] = {}
-        """Faults that let no write to its disk succeed, and why it fails."""
+        """Faults that make disk writes fail, each with its error message."""
         self.disk_delay = 0
-        """How much longer a write takes, by its faults."""
-        self.bends: dict[str, dict[str, Any]] = {}
-        """Faults of its clock, with their parameters; the latest holds."""
+        """Nanoseconds that faults add to each write."""
+        self.clock_faults: dict[str, dict[str, Any]] = {}
+        """Active clock faults with their parameters. The latest one applies."""
         self.starting = False
         """Its server is to start when it is no longer paused."""
         self.events = 0
-        """Reports of its server and its injector: the count of its stream."""
+        """Number of events that its server and its injector have reported."""
         self.journal: Journal | None = None
         self.log: Any = None
 
     def write(self, now: int, effect: StorageEffect) -> None:
-        """The effect is in the files, and as durable as the server makes it."""
+        """Apply a storage effect, and track whether it is synced."""
         self.disk.perform(effect)
         if self.unsynced is not None:
             self.unsynced.write(now, effect)
 
     def cut_power(self, now: int) -> None:
-        """What was not synced is gone."""
+        """Discard the unsynced writes."""
         if self.unsynced is not None:
             self.disk, lost = self.unsynced.cut_power(now)
-            self.forgot = self.forgot or lost
+            self.lost_writes = self.lost_writes or lost
 
 
 class SimulatedProcess:
-    """One life of a server."""
+    """A server process, from its start to its exit."""
 
-    __slots__ = ("alive", "backlog", "busy", "conns", "doom", "doomed_by_disk", "held", "host", "last", "next",
-                 "on_death", "pipes", "rest", "server", "timers", "wakes")  # fmt: skip
+    __slots__ = (
+        "alive",
+        "backlog",
+        "busy",
+        "conns",
+        "crash_at_write",
+        "effects_until_crash",
+        "host",
+        "last",
+        "next",
+        "on_death",
+        "pipes",
+        "rest",
+        "server",
+        "suspended",
+        "timers",
+        "wakes",
+    )  # fmt: skip
 
     def __init__(self, host: SimulatedHost, server: Server) -> None:
         self.host = host
         self.server = server
         self.alive = True
-        self.held = False
-        """It executes nothing: it is paused or busy."""
+        self.suspended = False
+        """Whether it is paused or waiting for its disk."""
         self.busy: list[Any] | None = None
         """While it syncs: the effect that is under way, and the effects that come after it."""
         self.rest: list[Effect] = []
@@ -212,17 +227,17 @@ class SimulatedProcess:
         self.backlog: deque[Any] = deque()
         self.conns: dict[int, Pipe] = {}
         self.pipes: dict[Pipe, None] = {}
-        """Its open ends of connections, also those that it has not heard of yet."""
+        """Its open connection ends, including those that it has not been notified of yet."""
         self.timers: dict[str, int] = {}
-        """Due, by its own clock."""
+        """The deadline of each timer, on the host's clock."""
         self.wakes: dict[str, Event] = {}
-        """When each timer is looked at next."""
+        """The next event that checks each timer."""
         self.next = 2
         self.last = 0
-        self.doom = -1
-        """Number of effects left before the server dies; -1: it is not doomed."""
-        self.doomed_by_disk = ""
-        """It dies "before" or "after" its next effect on the disk."""
+        self.effects_until_crash = -1
+        """Number of effects left before the server crashes; -1 if no crash is scheduled."""
+        self.crash_at_write = ""
+        """"before" or "after" if it will crash at its next disk write."""
         self.on_death: list[Callable[[], None]] = []
 
     def new_accepted(self, pipe: Pipe) -> int:
@@ -233,25 +248,25 @@ class SimulatedProcess:
 
 
 class Topology:
-    """Time and the hosts.  `pace` is what times of the world are multiplied with (`harness.simulator.parameters.pace`)."""
+    """Time and the hosts. `pace` scales the environment's delays (`harness.simulator.parameters.pace`)."""
 
     def __init__(self, hosts: dict[str, SimulatedHost], pace: float) -> None:
         self.now = 0
         self.event_queue = EventQueue()
-        self.marks: dict[str, int] = {}
-        """Coverage marks that were reached, and how often."""
+        self.coverage: dict[str, int] = {}
+        """How often each coverage point was reached."""
         self.hosts = hosts
         self.at_address = {host.address: name for name, host in hosts.items()}
         self.pace = pace
 
-    def at(self, when: int, do: Callable[..., None], *arguments: Any) -> None:
-        """`do` is called with these arguments at this time."""
-        self.event_queue.add(Call(when, do, arguments))
+    def at(self, when: int, callback: Callable[..., None], *arguments: Any) -> None:
+        """Schedule a call of `callback` with these arguments."""
+        self.event_queue.add(Call(when, callback, arguments))
 
-    def reached(self, mark: str) -> None:
-        """A rare branch of the core, or one of the world's cruelties, happened (`harness.simulator.coverage_points`)."""
-        self.marks[mark] = self.marks.get(mark, 0) + 1
+    def reached(self, point: str) -> None:
+        """Count a coverage point (`harness.simulator.coverage_points`)."""
+        self.coverage[point] = self.coverage.get(point, 0) + 1
 
-    def tell(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
-        """The process gets an event, now or as soon as it executes again; a world says how."""
+    def notify(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
+        """Give the process an event: now, or as soon as it runs again."""
         raise NotImplementedError

@@ -1,4 +1,4 @@
-"""How long searches took to find planted bugs: the raw results of `make search`, one line of JSON for each trial."""
+"""The raw results of `make search`: how long searches took to find planted bugs, one line of JSON for each trial."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def read(file: Path) -> dict[tuple[str, str], list[SearchTrial]]:
 
 
 def times_s(trials: Sequence[SearchTrial]) -> list[float]:
-    """A trial that was given up took longer than any other."""
+    """The CPU seconds of each trial; infinite if it timed out."""
     return [trial.core_s if trial.found else math.inf for trial in trials]
 
 
@@ -51,8 +51,8 @@ def format_median(trials: Sequence[SearchTrial]) -> str:
 
 
 def format_density(trials: Sequence[SearchTrial]) -> str:
-    """Failing seeds in 1,000, from trials of random seeds.  Each ends at its first, so 10 trials tell it to a third."""
-    found, runs = sum(trial.found for trial in trials), sum(trial.runs for trial in trials)
-    if not found:
+    """Failing seeds per 1,000. Each trial ends at its first failure, so 10 trials give an error of about a third."""
+    failures, runs = sum(trial.found for trial in trials), sum(trial.runs for trial in trials)
+    if not failures:
         return f"0 of {runs:,}" if runs else "-"
-    return f"{float(f'{1000 * found / runs:.2g}'):g}"
+    return f"{float(f'{1000 * failures / runs:.2g}'):g}"

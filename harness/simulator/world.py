@@ -1,17 +1,16 @@
-"""The simulated world: time, hosts, and on each host a server's process with its clock, timers and disk.
+"""The simulated world: it runs each server's process, with its clock, timers and disk.
 
-The model.  A `SimulatedProcess` is one life of a server.  It is told events and steps the core, whose effects are
-performed one by one, in their order (`node.protocol.events`, rules of every world).  The rules:
+The model.  A `SimulatedProcess` receives events and steps the core, whose effects are performed one by one, in order
+(see the rules in `node.protocol.events`).
 
-1.  A server that stands still (it is paused, or waits for its disk) executes nothing; what it is told waits, in order.
-2.  A sync takes time.  A server that dies in it finds the old or the new content, never a half: the log's torn record
-    and the file that was not yet renamed are cut off at the start (`node.agent.storage`, crash rules).  A server that
-    does not sync, as some planted bugs, loses nothing by that; it does if its host loses power (`page_cache`).
-3.  A server may be doomed: it dies after a given number of effects, or just before or after the next one that goes
-    to its disk.
-4.  A core that raises ends its server, and so does a disk that does not load (fail-stop), as in the agent.
-5.  Timers are asked for by a server's own clock and fire when that clock says so.
-6.  A step takes no time.  Servers that multiply their messages without end are stopped by `Overrun`.
+1.  A suspended server (it is paused, or waits for its disk) executes nothing.  Its events wait, in order.
+2.  A sync takes time.  A server that dies during one finds the old or the new content, never a mix: a torn log record
+    and a file that was not renamed yet are discarded at startup (see the crash rules in `node.agent.storage`).
+    Unsynced writes, which some planted bugs leave, are lost only if the host loses power (`page_cache`).
+3.  A crash can be scheduled: after a given number of effects, or just before or after the next disk write.
+4.  A server exits if its core raises or its disk does not load (fail-stop), as in the agent.
+5.  Timers are set and fire by the server's own clock.
+6.  A step takes no time.  `Overrun` stops servers that multiply their messages without end.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from onethrone.harness.simulator.parameters import SimulationParameters, pace
 from onethrone.harness.simulator.topology import ClientRead, SimulatedHost, SimulatedProcess, Topology
 from onethrone.node.agent.agent import EXIT_DISK, code_version
 from onethrone.node.agent.journal import Journal
-from onethrone.node.agent.storage import Disk, StorageError
+from onethrone.node.agent.storage import Disk, StorageEffect, StorageError
 from onethrone.node.config import Config
 from onethrone.node.protocol.events import (
     Accepted,
@@ -51,19 +50,19 @@ from onethrone.node.protocol.events import (
 from onethrone.node.protocol.events import Event as CoreEvent
 from onethrone.node.protocol.server import Server
 
-LONGEST_DOOM = 400 * MS
-"""A server that is to die between two effects dies after this in any case."""
+CRASH_DELAY_MAX = 400 * MS
+"""A scheduled crash happens after this long at the latest."""
 
 STEPS_MAX = 10_000
-"""The most steps of a server in a second, on average over the ensemble.  Usual are 17, and 300 in an election of 51."""
+"""Maximum steps per second and server, averaged over the ensemble. 17 is typical, and 300 in an election of 51."""
 
 
 class Overrun(Exception):
-    """The servers do more and more in less and less time: the run would never end."""
+    """The servers take so many steps per simulated second that the run would never finish."""
 
 
 class World(Topology):
-    """An ensemble on its hosts.  `report(host, f, value)` is told what servers and injectors report."""
+    """An ensemble on its hosts. `report(host, f, value)` receives the events of servers and injectors."""
 
     def __init__(
         self,
@@ -82,9 +81,9 @@ class World(Topology):
         self.failures: list[str] = []
         """Cores that raised, and disks that did not load."""
         self.steps = 0
-        self.second = self.steps_before_it = 0
-        """The present second, and the steps that there were when it began."""
-        self.stormy = True
+        self.second = self.steps_before_second = 0
+        """The current second, and the number of steps at its start."""
+        self.in_storm = True
         """Whether disks may hang."""
         self.random = random.Random(f"world {seed}")
         self.bug = ""
@@ -104,7 +103,7 @@ class World(Topology):
         self._disk = random.Random(f"disks {seed}")
 
     def reseed(self, seed: int) -> None:
-        """Chance is drawn anew; what was drawn before stays, as do delays of links and drifts of clocks."""
+        """Reseed the random generators. Earlier draws, such as link delays and clock drifts, stay."""
         self.random.seed(f"world {seed}")
         self._disk.seed(f"disks {seed}")
         self.network.reseed(seed)
@@ -112,49 +111,49 @@ class World(Topology):
     # ---- time ------------------------------------------------------------------------------------------------------
 
     def run(self, until: int) -> None:
-        """Let happen what happens up to this time."""
-        while (happening := self.event_queue.take(until)) is not None:
-            self.now = happening.when
-            happening.happen()
+        """Fire all events up to this time."""
+        while (event := self.event_queue.pop(until)) is not None:
+            self.now = event.when
+            event.fire()
         self.now = until
 
     def run_while(self, condition: Callable[[], bool], until: int) -> None:
-        """... but no longer than the condition holds."""
-        while condition() and (happening := self.event_queue.take(until)) is not None:
-            self.now = happening.when
-            happening.happen()
+        """Fire events up to this time, for as long as the condition holds."""
+        while condition() and (event := self.event_queue.pop(until)) is not None:
+            self.now = event.when
+            event.fire()
 
-    # ---- the lives of a server -------------------------------------------------------------------------------------
+    # ---- server processes -----------------------------------------------------------------------------------------
 
     def start(self, host: SimulatedHost) -> None:
-        """Its process begins; if it is paused, when it no longer is.  A fault that holds it down starts it later."""
+        """Start the server. If a fault has it paused or down, it starts when that fault ends."""
         if host.process is not None:
             return
         host.starting = bool(host.paused) and not host.down
         if host.paused or host.down:
             return
-        host.lives += 1
-        if not host.bends:
+        host.starts += 1
+        if not host.clock_faults:
             host.clock.restart(self.now, host.clock_base)
         try:
             durable = host.disk.load()
         except StorageError as error:
             self.failures.append(f"{host.name}: {error}")
-            self.tell_of(host, "stopped", {"how": "exit", "code": 254, "reason": str(error)})
+            self.emit(host, "stopped", {"how": "exit", "code": 254, "reason": str(error)})
             return
         if durable.current_epoch != host.disk.epochs["currentEpoch"]:
             self.reached("epoch-behind-its-log-repaired")
         host.disk = Disk(durable)
         process = host.process = SimulatedProcess(host, self.server_class(host.config, durable))
         process.last = now = host.clock.read(self.now)
-        self.tell_of(host, "started", {"pid": 100 + host.lives, "sid": host.config.sid, "bug": self.bug})
+        self.emit(host, "started", {"pid": 100 + host.starts, "sid": host.config.sid, "bug": self.bug})
         try:
             effects = process.server.start(now)
         except Exception as error:  # noqa: BLE001 - whatever it is, this server must not go on (fail-stop)
             self.fail(process, error)
             return
         if host.journal is not None:
-            follows, host.forgot = not host.forgot, False
+            follows, host.lost_writes = not host.lost_writes, False
             host.journal.start(
                 now,
                 effects,
@@ -166,12 +165,12 @@ class World(Topology):
             )
         self.perform(process, effects)
 
-    def tell_of(self, host: SimulatedHost, f: str, value: Any) -> None:
+    def emit(self, host: SimulatedHost, f: str, value: Any) -> None:
         host.events += 1
         self.report(host.name, f, value)
 
     def die(self, process: SimulatedProcess, value: dict[str, Any]) -> None:
-        """The process is gone, with all that it had not handed over."""
+        """End the process. Effects that it has not performed are lost."""
         if not process.alive:
             return
         host = process.host
@@ -180,7 +179,7 @@ class World(Topology):
         host.process = None
         if process.busy is not None:
             if self.random.random() < 0.5:
-                host.write(self.now, process.busy[0])  # it was on the disk already, and nobody knows
+                host.write(self.now, process.busy[0])  # the write reached the disk before the crash
                 self.reached("write-kept-in-a-crash")
             else:
                 self.reached("write-lost-in-a-crash")
@@ -188,13 +187,11 @@ class World(Topology):
         self.network.abandon(process, self.random)
         if host.loses_power:
             host.cut_power(self.now)
-        self.tell_of(host, "stopped", {**value, "pid": 100 + host.lives})
+        self.emit(host, "stopped", {**value, "pid": 100 + host.starts})
         epochs = host.disk.epochs
-        self.tell_of(
-            host, "stored", {"accepted_epoch": epochs["acceptedEpoch"], "current_epoch": epochs["currentEpoch"]}
-        )
-        for told in process.on_death:
-            told()
+        self.emit(host, "stored", {"accepted_epoch": epochs["acceptedEpoch"], "current_epoch": epochs["currentEpoch"]})
+        for callback in process.on_death:
+            callback()
         process.on_death.clear()  # they refer to it
 
     def kill(self, process: SimulatedProcess) -> None:
@@ -211,18 +208,18 @@ class World(Topology):
         reason = f"the core failed: {type(error).__name__}: {error}, at {where}"
         self.die(process, {"how": "exit", "code": 1, "reason": reason})
 
-    def doom_to_die(self, process: SimulatedProcess) -> None:
-        """It dies at an instant of its own: between two effects, or around one on its disk."""
+    def schedule_crash(self, process: SimulatedProcess) -> None:
+        """Crash the process soon: between two effects, or just before or after a disk write."""
         if self.random.random() < 0.5:
-            process.doom = self.random.randrange(12)
+            process.effects_until_crash = self.random.randrange(12)
         else:
-            process.doomed_by_disk = self.random.choice(("before", "after"))
-            process.doom = 1 << 30
-        self.at(self.now + self.random.randrange(1, LONGEST_DOOM), self.kill, process)
+            process.crash_at_write = self.random.choice(("before", "after"))
+            process.effects_until_crash = 1 << 30
+        self.at(self.now + self.random.randrange(1, CRASH_DELAY_MAX), self.kill, process)
 
     def pause(self, host: SimulatedHost) -> None:
         if host.process is not None:
-            host.process.held = True
+            host.process.suspended = True
 
     def resume(self, host: SimulatedHost) -> None:
         if host.paused:
@@ -230,18 +227,18 @@ class World(Topology):
         if host.starting:
             self.start(host)
         elif host.process is not None and host.process.busy is None:
-            self.go_on(host.process)
+            self.unblock(host.process)
 
-    def go_on(self, process: SimulatedProcess) -> None:
-        process.held = False
+    def unblock(self, process: SimulatedProcess) -> None:
+        process.suspended = False
         rest, process.rest = process.rest, []
         self.perform(process, rest)
         self.catch_up(process)
 
     # ---- events ----------------------------------------------------------------------------------------------------
 
-    def tell(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
-        if process.held:
+    def notify(self, process: SimulatedProcess, event: CoreEvent | ClientRead) -> None:
+        if process.suspended:
             process.backlog.append(event)
         elif process.alive:
             self.step(process, event)
@@ -258,8 +255,8 @@ class World(Topology):
         process.last = now
         self.steps += 1
         if self.now // SECOND != self.second:
-            self.second, self.steps_before_it = self.now // SECOND, self.steps
-        elif self.steps - self.steps_before_it > STEPS_MAX * len(self.hosts):
+            self.second, self.steps_before_second = self.now // SECOND, self.steps
+        elif self.steps - self.steps_before_second > STEPS_MAX * len(self.hosts):
             raise Overrun(f"servers took more than {STEPS_MAX} steps each in one second")
         try:
             effects = process.server.step(now, event)
@@ -272,9 +269,9 @@ class World(Topology):
             self.perform(process, effects)
 
     def catch_up(self, process: SimulatedProcess) -> None:
-        """What waited while it stood still, in the order in which it came, but for connections that it has closed."""
+        """Process the events that arrived during a suspension, except those of closed connections."""
         backlog = process.backlog
-        while backlog and process.alive and not process.held:
+        while backlog and process.alive and not process.suspended:
             event = backlog.popleft()
             if isinstance(event, str):
                 self.timer(process, event)
@@ -283,62 +280,71 @@ class World(Topology):
 
     # ---- effects ---------------------------------------------------------------------------------------------------
 
-    def perform(self, process: SimulatedProcess, effects: list[Effect]) -> None:  # noqa: PLR0912 - a branch for each effect
-        network, conns = self.network, process.conns
-        doomed = process.doom >= 0
+    def perform(self, process: SimulatedProcess, effects: list[Effect]) -> None:
+        """Perform the effects in order, until the process dies or has to wait for its disk."""
+        crashing = process.effects_until_crash >= 0
         for index, effect in enumerate(effects):
-            if doomed:
-                if process.doom == 0:
+            if crashing:
+                if process.effects_until_crash == 0:
                     self.reached("died-between-two-effects")
                     self.kill(process)
                     return
-                process.doom -= 1
+                process.effects_until_crash -= 1
             if isinstance(effect, Send):
-                pipe = conns.get(effect.conn)
+                pipe = process.conns.get(effect.conn)
                 if pipe is not None and pipe.open:
-                    network.send(pipe, effect.message)
+                    self.network.send(pipe, effect.message)
             elif isinstance(effect, SetTimer):
                 self.set_timer(process, effect.name, effect.due)
-            elif isinstance(effect, HangUp):
-                pipe = conns.pop(effect.conn, None)
-                if pipe is not None and pipe.open:
-                    network.hang_up(pipe)
-            elif isinstance(effect, Reached):
-                self.reached(effect.mark)
-            elif isinstance(effect, Reply):
-                self.reply(process, effect)
-            elif isinstance(effect, Report):
-                self.tell_of(process.host, "state", effect.op_value)
-                if not process.server.serving:
-                    self.stopped_serving(process)
-            elif isinstance(effect, Dial):
-                network.dial(process, effect)
-            elif isinstance(effect, Log):
-                if process.host.log is not None:
-                    self.write_log(process.host, effect)
-            else:
-                if process.doomed_by_disk == "before":
-                    self.reached("write-lost-in-a-crash")
-                    self.kill(process)
-                    return
-                if process.host.unwritable:
-                    why = next(iter(process.host.unwritable.values()))
-                    self.die(process, {"how": "exit", "code": EXIT_DISK, "reason": f"a write failed: {why}"})
-                    return
-                took = self.sync_time() + process.host.disk_delay
-                if took:
-                    process.busy = [effect, effects[index + 1 :]]
-                    process.held = True
-                    self.at(self.now + took, self.synced, process)
-                    return
-                process.host.write(self.now, effect)
-                if process.doomed_by_disk:
-                    self.reached("write-kept-in-a-crash")
-                    self.kill(process)
-                    return
+            elif isinstance(effect, (HangUp, Dial, Reached, Reply, Report, Log)):
+                self._perform_other(process, effect)
+            elif not self._write(process, effect, effects[index + 1 :]):
+                return
+
+    def _perform_other(self, process: SimulatedProcess, effect: Effect) -> None:
+        if isinstance(effect, Reached):
+            self.reached(effect.mark)
+        elif isinstance(effect, Reply):
+            self.reply(process, effect)
+        elif isinstance(effect, Report):
+            self.emit(process.host, "state", effect.op_value)
+            if not process.server.serving:
+                self.stopped_serving(process)
+        elif isinstance(effect, HangUp):
+            pipe = process.conns.pop(effect.conn, None)
+            if pipe is not None and pipe.open:
+                self.network.hang_up(pipe)
+        elif isinstance(effect, Dial):
+            self.network.dial(process, effect)
+        elif isinstance(effect, Log) and process.host.log is not None:
+            self.write_log(process.host, effect)
+
+    def _write(self, process: SimulatedProcess, effect: StorageEffect, rest: list[Effect]) -> bool:
+        """Start a disk write. Return whether the process can continue with the `rest` of its effects right away."""
+        host = process.host
+        if process.crash_at_write == "before":
+            self.reached("write-lost-in-a-crash")
+            self.kill(process)
+            return False
+        if host.unwritable:
+            reason = next(iter(host.unwritable.values()))
+            self.die(process, {"how": "exit", "code": EXIT_DISK, "reason": f"a write failed: {reason}"})
+            return False
+        duration = self.sync_time() + host.disk_delay
+        if duration:
+            process.busy = [effect, rest]
+            process.suspended = True
+            self.at(self.now + duration, self.synced, process)
+            return False
+        host.write(self.now, effect)
+        if process.crash_at_write:
+            self.reached("write-kept-in-a-crash")
+            self.kill(process)
+            return False
+        return True
 
     def sync_time(self) -> int:
-        if self.slow_syncs and self.stormy and self._disk.random() < self.slow_syncs:
+        if self.slow_syncs and self.in_storm and self._disk.random() < self.slow_syncs:
             return round(self._disk.uniform(50, 400) * MS * self.pace)
         return round(self.sync * (0.3 + (3 - 0.3) * self._disk.random())) if self.sync else 0
 
@@ -348,13 +354,13 @@ class World(Topology):
         effect, rest = process.busy
         process.host.write(self.now, effect)
         process.busy = None
-        if process.doomed_by_disk:
+        if process.crash_at_write:
             self.reached("write-kept-in-a-crash")
             self.kill(process)
             return
         process.rest = rest
         if not process.host.paused:
-            self.go_on(process)
+            self.unblock(process)
 
     def write_log(self, host: SimulatedHost, effect: Log) -> None:
         host.log.write(f"{self.now / SECOND:12.6f} {effect.level:5s} {effect.text}\n")
@@ -369,7 +375,7 @@ class World(Topology):
         self.wake(process, name, due)
 
     def wake(self, process: SimulatedProcess, name: str, due: int) -> None:
-        """Look at the timer when it is due, unless it is looked at before that anyway."""
+        """Schedule a check of the timer at its deadline, unless an earlier check is scheduled."""
         when = process.host.clock.when(due)
         if when is None:
             return
@@ -386,7 +392,7 @@ class World(Topology):
         del process.wakes[name]
         if name not in process.timers:
             return
-        if process.held:
+        if process.suspended:
             process.backlog.append(name)
         else:
             self.timer(process, name)
@@ -409,8 +415,8 @@ class World(Topology):
 
     # ---- a run's folder --------------------------------------------------------------------------------------------
 
-    def keep(self, folder: Path) -> None:
-        """Write every server's journal and log there."""
+    def open_logs(self, folder: Path) -> None:
+        """Write each server's journal and log into this folder."""
         self.code_version = code_version()
         for host in self.hosts.values():
             (folder / host.name).mkdir(exist_ok=True)
@@ -434,5 +440,5 @@ class _Waking(Event):
         self.process = process
         self.name = name
 
-    def happen(self) -> None:
+    def fire(self) -> None:
         self.world.woken(self.process, self.name, self.when)

@@ -49,7 +49,7 @@ def chatter(seconds: int) -> Exchange:
     """As many messages as a page takes, spread over the run, in the words of elections; some never arrive."""
     rng = random.Random(4)
     found = Exchange(HOSTS)
-    found.said = [
+    found.descriptions = [
         (
             "vote",
             f"vote for server {n % 5 + 1} (epoch {n}, zxid 0x{n}00000000, round {n}), LOOKING",

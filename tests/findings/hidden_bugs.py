@@ -52,7 +52,9 @@ def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int | None) ->
     """Raises AssertionError if a promise is broken, or if the bug never made a difference."""
     bug.bitten = 0
     search = Exploration(StateSpace(bounds, bug))
-    search.run(lambda way: PathRunner(search.ensembles, None).retell(way).valid is False, lambda: True, reorderings)
+    search.run(
+        lambda transition: PathRunner(search.space, None).run_path(transition).valid is False, lambda: True, reorderings
+    )
     assert search.found is None
     assert search.longest_ms <= CONVERGENCE_MS
     assert search.settled

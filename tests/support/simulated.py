@@ -23,7 +23,10 @@ class Ensemble:
     """`servers` of them, started and idle; `delivered` and `stepped` are what has happened, in order."""
 
     def __init__(
-        self, servers: int = 3, parameters: SimulationParameters = SimulationParameters(), seed: int = 1  # noqa: B008
+        self,
+        servers: int = 3,
+        parameters: SimulationParameters = SimulationParameters(),
+        seed: int = 1,  # noqa: B008
     ) -> None:
         members = tuple(Member(sid, f"10.0.0.{sid}", 2888, 3888) for sid in range(1, servers + 1))
         configs = {f"n{m.sid}": Config(m.sid, members, tick_ms=500, init_limit=4, sync_limit=2) for m in members}
@@ -44,14 +47,14 @@ class Ensemble:
         roles = {name: {"sid": config.sid} for name, config in configs.items()}
         self.observer = ClusterMonitor(self.record, roles, [], _Quiet())  # type: ignore[arg-type]
         self.parameters = parameters
-        hand_over = self.world.network.hand_over
+        hand_over = self.world.network.hand_to_peer
         hosts_of = {path: hosts for hosts, path in self.world.network.paths.items()}
 
         def watched(pipe: Pipe, message: Any) -> None:
             self.delivered.append((self.world.now, *hosts_of[pipe.path], message))
             hand_over(pipe, message)
 
-        self.world.network.hand_over = watched  # type: ignore[method-assign]
+        self.world.network.hand_to_peer = watched  # type: ignore[method-assign]
         for host in self.world.hosts.values():
             self.world.start(host)
 

@@ -1,4 +1,4 @@
-"""Short runs of a few faults: fresh ones, and those that leave an earlier run at one of its instants.
+"""Short runs of a few faults: fresh ones, and those that branch off an earlier run at one of its instants.
 
 The model.  A run is a function of its recipe, and nothing in a recipe acts before its time.  So a recipe that changes
 only what comes after an instant leads to that instant again.  From there on it differs:
@@ -10,7 +10,7 @@ only what comes after an instant leads to that instant again.  From there on it 
 2.  Up to two faults begin at the very instant.  They wait for the last event before it (`when`), so they stay with
     that event when the run is shrunk.
 3.  Up to two more follow, at random times or events.
-4.  Chance may be drawn anew from the instant on (a branch).
+4.  The random generators may be reseeded at the instant.
 
 To simulate the first part again takes a few milliseconds, and needs neither a fork nor a copy of the world.
 """
@@ -37,12 +37,12 @@ FAULTS_MAX = 8
 SETTLE_S = 1.0
 """The storm goes on after its last fault: servers that come back reach new features, too."""
 RECOVERY_S = 0.1
-"""The ensemble has nearly always converged by then.  If not, the search runs it again with longer acts."""
+"""The ensemble has nearly always converged by then.  If not, the search runs it again with longer recovery phases."""
 
 TARGETS = ("leader", "leader", "elected", "follower", "follower", "followers", "all", "random", "majority-with-leader")
 SHAPES = ("isolate", "isolate", "split", "mute", "deaf", "link")
 LENGTHS_MS = {(1, 20): 4, (300, 2_500): 5, (10_000, 14_000): 1}
-"""How long faults last, with weights: a blink, about an election, or longer than the bound of `convergence`."""
+"""How long faults last, with weights: a moment, about an election, or longer than the bound of `convergence`."""
 
 
 class RunTimes(NamedTuple):
@@ -51,35 +51,37 @@ class RunTimes(NamedTuple):
     recipe: RunRecipe
     zero: int
     """The schedule's time 0."""
-    began: dict[str, int]
-    ended: dict[str, int]
+    started: dict[str, int]
+    stopped: dict[str, int]
     """Both by the id of the fault."""
 
 
 class BranchPoint(NamedTuple):
-    """An instant at which a new run can leave an earlier one, and how many faults had begun by then."""
+    """An instant at which a new run can branch off an earlier one, and the number of faults started by then."""
 
-    course: RunTimes
+    times: RunTimes
     instant: Instant
     faults: int
 
 
 def branch_points(recipe: RunRecipe, ops: Sequence[Op], trace: Trace) -> Iterator[tuple[Feature, BranchPoint]]:
-    """What a run reached during its storm, while there was room for another fault."""
+    """The features that a run reached during its storm, while there was room for another fault."""
     zero = next((op.time for op in ops if op.f == "phase"), None)
     if zero is None:
         return
     steps = [op for op in ops if op.process == "nemesis" and op.type == "invoke"]
-    began, ended = ({op.value["fault"]: op.time for op in steps if op.value["step"] == s} for s in ("start", "stop"))
-    course = RunTimes(recipe, zero, began, ended)
+    started, stopped = (
+        {op.value["fault"]: op.time for op in steps if op.value["step"] == s} for s in ("start", "stop")
+    )
+    times = RunTimes(recipe, zero, started, stopped)
     for feature, instant in trace.reached.items():
-        faults = sum([time <= instant.at for time in began.values()])
+        faults = sum([time <= instant.at for time in started.values()])
         if instant.at > zero and faults < FAULTS_MAX:
-            yield feature, BranchPoint(course, instant, faults)
+            yield feature, BranchPoint(times, instant, faults)
 
 
 def fresh_recipe(base: RunRecipe, rng: random.Random, kinds: tuple[str, ...] = ()) -> RunRecipe:
-    """A run in a new world, of the ensemble that `base` has."""
+    """A short run with a new seed, on the ensemble of `base`."""
     seed = rng.randrange(SEED_MAX)
     parameters = draw_parameters(seed, kinds)
     faults: list[Fault] = []
@@ -89,37 +91,41 @@ def fresh_recipe(base: RunRecipe, rng: random.Random, kinds: tuple[str, ...] = (
     return _scheduled(base._replace(seed=seed, parameters=parameters), faults, at_s)
 
 
-def mutate(departure: BranchPoint, reseed: bool, rng: random.Random) -> RunRecipe:
-    """A run that is the earlier one up to the instant, and another from there on."""
-    course, at = departure.course, departure.instant.at
-    recipe = course.recipe
+def mutate(point: BranchPoint, reseed: bool, rng: random.Random) -> RunRecipe:
+    """A run that repeats the earlier one up to the branch point, and differs from there on."""
+    times, at = point.times, point.instant.at
+    recipe = times.recipe
     assert recipe.parameters is not None
     parameters = replace(recipe.parameters, branches=tuple(b for b in recipe.parameters.branches or () if b.at <= at))
     recipe = recipe._replace(parameters=parameters)
-    faults = list(_begun(course, at, rng))
-    now_s = _next_ms(at - course.zero)
-    at_s, when = _trigger(departure.instant, course.zero) or (now_s, None)
+    faults = list(_started_faults(times, at, rng))
+    now_s = _next_ms(at - times.zero)
+    at_s, when = _trigger(point.instant, times.zero) or (now_s, None)
     for _ in range(rng.choice((0, 1, 1, 1, 2))):
         _add(faults, at_s, when, parameters, rng)
     _add_later(faults, rng.choice((0, 0, 1, 2)), now_s, parameters, rng)
     return _scheduled(recipe.branch(at, rng.randrange(SEED_MAX)) if reseed else recipe, faults, now_s)
 
 
-def with_recovery(recipe: RunRecipe, act_s: float) -> RunRecipe:
-    """The same storm, and then two acts of this length."""
+def with_recovery(recipe: RunRecipe, recovery_s: float) -> RunRecipe:
+    """The same storm, followed by two recovery phases of this length."""
     assert recipe.schedule is not None
-    over = recipe.schedule.majority_at_s
-    schedule = replace(recipe.schedule, everyone_at_s=round(over + act_s, 3), duration_s=round(over + 2 * act_s, 3))
+    storm_end_s = recipe.schedule.majority_at_s
+    schedule = replace(
+        recipe.schedule,
+        everyone_at_s=round(storm_end_s + recovery_s, 3),
+        duration_s=round(storm_end_s + 2 * recovery_s, 3),
+    )
     return recipe._replace(schedule=schedule)
 
 
-def _begun(course: RunTimes, at: int, rng: random.Random) -> Iterator[Fault]:
-    assert course.recipe.schedule is not None
-    for fault in course.recipe.schedule.faults:
-        began = course.began.get(fault.id, at + 1)
-        if began <= at < course.ended.get(fault.id, at + 1) and rng.random() < 0.5:
-            yield replace(fault, for_s=round(_next_ms(at - began) + _length_s(rng), 3))
-        elif began <= at:
+def _started_faults(times: RunTimes, at: int, rng: random.Random) -> Iterator[Fault]:
+    assert times.recipe.schedule is not None
+    for fault in times.recipe.schedule.faults:
+        started = times.started.get(fault.id, at + 1)
+        if started <= at < times.stopped.get(fault.id, at + 1) and rng.random() < 0.5:
+            yield replace(fault, for_s=round(_next_ms(at - started) + _length_s(rng), 3))
+        elif started <= at:
             yield fault
 
 
@@ -154,12 +160,12 @@ def _add(
         return
     kinds = [KINDS[name] for name in parameters.kinds or default_kinds()]
     [kind] = rng.choices(kinds, [(1 + kind.simplicity) ** -2 for kind in kinds])
-    card = rng.choice(kind.deposing + kind.others)
+    template = rng.choice(kind.deposing + kind.others)
     # Which follower a fault hits depends on its id, so ids leave gaps.
     number = max([0, *(int(fault.id[1:]) for fault in faults)]) + rng.randint(1, 3)
     targets = REPORTER if when is not None and rng.random() < 0.5 else rng.choice(TARGETS)
     shape = rng.choice(SHAPES) if kind.shaped else ""
-    fault = Fault(f"f{number}", kind.name, at_s, _length_s(rng), targets, shape, kind.draw(rng, card.variant), when)
+    fault = Fault(f"f{number}", kind.name, at_s, _length_s(rng), targets, shape, kind.draw(rng, template.variant), when)
     if len(kind.parts(fault, 3)) == 1:  # the search puts faults in a row by itself
         faults.append(fault)
 
@@ -175,8 +181,9 @@ def _next_ms(ns: int) -> float:
 
 
 def _scheduled(recipe: RunRecipe, faults: list[Fault], not_before_s: float) -> RunRecipe:
-    over = round(max([not_before_s, *(fault.latest_s + (fault.for_s or 0) for fault in faults)]) + SETTLE_S, 3)
+    storm_end_s = round(max([not_before_s, *(fault.latest_s + (fault.for_s or 0) for fault in faults)]) + SETTLE_S, 3)
     voters, in_order = recipe.servers - recipe.settings.observers, tuple(sorted(faults, key=lambda fault: fault.at_s))
     return with_recovery(
-        recipe._replace(schedule=Schedule(recipe.seed, voters, over, 0.0, over, over, in_order)), RECOVERY_S
+        recipe._replace(schedule=Schedule(recipe.seed, voters, storm_end_s, 0.0, storm_end_s, storm_end_s, in_order)),
+        RECOVERY_S,
     )

@@ -5,12 +5,12 @@ The model.  Whenever a server reports a state or stops, the ensemble is reduced 
     disks    for each server: its accepted epoch against the highest current epoch, whether it has that epoch, and
              whether it has the last transaction; and whether anything was written in that epoch
     detail   the same for each server, together with its role and phase
-    edge     both, as they were before: the same state is news when it is reached from another
+    edge     both, as they were before: the same state is new when it is reached from another
 
-Servers are sorted, and no epoch or zxid appears.  So the same situation in another epoch, with other servers, is no
-news.  Disks come first because they outlast every fault: a bug that needs many faults builds its case there.
+Servers are sorted, and no epoch or zxid appears.  So the same situation in another epoch, with other servers, is not
+new.   Disks come first because they outlast every fault: a bug that needs many faults builds its case there.
 
-Each mark (`harness.simulator.coverage_points`) is a feature, too, at the first report after it.
+Each coverage point (`harness.simulator.coverage_points`) is a feature, too, at the first report after it.
 
 Example: n1 has promised the next epoch and died; n2 and n3 look for a leader, and n3 lacks a transaction.
 
@@ -34,7 +34,7 @@ AHEAD_MAX = 2
 """Accepted epochs further ahead are not told apart.  At 2 the next leader's epoch may be too low for the server."""
 
 Feature = tuple[Hashable, ...]
-"""Disks, detail and edge; or a mark alone."""
+"""Disks, detail and edge; or a coverage point alone."""
 
 
 class Occurrence(NamedTuple):
@@ -58,21 +58,21 @@ class Trace:
     def __init__(self) -> None:
         self.reached: dict[Feature, Instant] = {}
         """When each feature was first reached."""
-        self._doing: dict[str, tuple[str, str]] = {}
-        self._came: dict[str, int] = {}
+        self._roles: dict[str, tuple[str, str]] = {}
+        self._event_times: dict[str, int] = {}
         self._last: Occurrence | None = None
-        self._marks: dict[str, int] = {}
+        self._coverage: dict[str, int] = {}
         self._storming = False
         self._now: tuple[Hashable, ...] = ()
 
     def watch(self, world: World, host: str, f: str, value: Any) -> None:
-        if not world.stormy:
+        if not world.in_storm:
             return
         if f == "state":
-            self._doing[host] = (value["role"], value["phase"])
+            self._roles[host] = (value["role"], value["phase"])
             self._note_event(world.now, msgspec.json.encode(value).decode())
         elif f == "stopped":
-            self._doing.pop(host, None)
+            self._roles.pop(host, None)
         else:
             return
         instant = Instant(world.now, self._last)
@@ -80,17 +80,17 @@ class Trace:
             before, self._now = self._now, self._state(world)
             if self._now != before:
                 self.reached.setdefault((*self._now, before), instant)
-            for mark, _ in sorted(world.marks.items() - self._marks.items()):
-                self.reached.setdefault((mark,), instant)
+            for coverage_point, _ in sorted(world.coverage.items() - self._coverage.items()):
+                self.reached.setdefault((coverage_point,), instant)
         else:  # the schedule begins when all serve
-            self._storming = sum(phase == "broadcast" for _, phase in self._doing.values()) == len(world.hosts)
-        self._marks = world.marks.copy()
+            self._storming = sum(phase == "broadcast" for _, phase in self._roles.values()) == len(world.hosts)
+        self._coverage = world.coverage.copy()
 
     def _note_event(self, now: int, line: str) -> None:
         for event, texts in EVENTS.items():
             if texts[0] in line and all(text in line for text in texts):
-                self._last = Occurrence(event, now, self._came.get(event, 0))
-                self._came[event] = now
+                self._last = Occurrence(event, now, self._event_times.get(event, 0))
+                self._event_times[event] = now
                 return
 
     def _state(self, world: World) -> tuple[Hashable, Hashable]:
@@ -102,5 +102,5 @@ class Trace:
             (max(-1, min(accepted - epoch, AHEAD_MAX)), current == epoch, zxid == last)
             for (accepted, current), zxid in zip(epochs, zxids, strict=True)
         ]
-        doing = [self._doing.get(host, ("", "")) for host in world.hosts]
-        return (tuple(sorted(ranks)), last >> 32 == epoch), tuple(sorted(zip(ranks, doing, strict=True)))
+        roles = [self._roles.get(host, ("", "")) for host in world.hosts]
+        return (tuple(sorted(ranks)), last >> 32 == epoch), tuple(sorted(zip(ranks, roles, strict=True)))

@@ -19,10 +19,10 @@ from onethrone.node.protocol.server import Server
 
 
 class Reached(NamedTuple):
-    """`wrong` has every suspicion, in words; `settled` counts the terminal states."""
+    """`suspicion` has every suspicion, in words; `settled` counts the terminal states."""
 
     states: set[State]
-    wrong: set[str]
+    suspicion: set[str]
     settled: int
     longest_ms: int
 
@@ -31,89 +31,89 @@ def of(bounds: ExplorationBounds, bug: str = "") -> StateSpace:
     return StateSpace(bounds, bugs.load(bug) if bug else Server, bug)
 
 
-def plainly(ensembles: StateSpace, reorderings: int) -> tuple[Reached, int]:
+def plainly(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
     """What every way with up to so many reorderings reaches, and the number of transitions."""
     states: set[State] = set()
     usual: dict[State, Transition] = {}
-    taken, ways, wrong = 0, [ensembles.first()], set()
+    taken, transitions, suspicion = 0, [space.initial()], set()
     for left in range(reorderings, -1, -1):
         reordered: list[Transition] = []
-        while ways:
-            way = ways.pop()
+        while transitions:
+            transition = transitions.pop()
             taken += 1
-            wrong.add(way.wrong)
-            is_new = way.state not in states
-            states.add(way.state)
-            if is_new and not ensembles.settled(way.state):
-                in_order, _ = ensembles.in_order(way.state)
-                if in_order and in_order[0].usual and ensembles.lacks_leader(way.state):
-                    usual[way.state] = in_order[0]
-                ways += in_order
-                reordered += ensembles.reordered(way.state, 0) if left else []
-        ways = reordered
+            suspicion.add(transition.suspicion)
+            is_new = transition.state not in states
+            states.add(transition.state)
+            if is_new and not space.settled(transition.state):
+                in_order, _ = space.in_order(transition.state)
+                if in_order and in_order[0].usual and space.lacks_leader(transition.state):
+                    usual[transition.state] = in_order[0]
+                transitions += in_order
+                reordered += space.reordered(transition.state, 0) if left else []
+        transitions = reordered
     longest_ms = max(_wait_ms(state, usual) for state in states)
-    return Reached(states, wrong - {""}, sum(map(ensembles.settled, states)), longest_ms), taken - 1
+    return Reached(states, suspicion - {""}, sum(map(space.settled, states)), longest_ms), taken - 1
 
 
 def _wait_ms(state: State, usual: dict[State, Transition]) -> int:
     wait_ms, passed = 0, set()
-    while (way := usual.get(state)) is not None:
-        if id(way) in passed:
+    while (transition := usual.get(state)) is not None:
+        if id(transition) in passed:
             return NEVER_MS
-        passed.add(id(way))
-        wait_ms, state = wait_ms + elapsed_ms(way), way.state
+        passed.add(id(transition))
+        wait_ms, state = wait_ms + elapsed_ms(transition), transition.state
     return wait_ms
 
 
-def really(ensembles: StateSpace, reorderings: int) -> tuple[Reached, int]:
+def really(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
     """The same by the real exploration.  It goes on after a suspicion, as if no promise were ever broken."""
-    states, wrong = {ensembles.first().state}, set[str]()
-    within = ensembles._within
+    states, suspicion = {space.initial().state}, set[str]()
+    within = space._within_bounds
 
-    def watched(ways: list[Transition]) -> list[Transition]:
-        ways = within(ways)
-        states.update(way.state for way in ways)
-        wrong.update(way.wrong for way in ways)
-        return ways
+    def watched(transitions: list[Transition]) -> list[Transition]:
+        transitions = within(transitions)
+        states.update(transition.state for transition in transitions)
+        suspicion.update(transition.suspicion for transition in transitions)
+        return transitions
 
-    ensembles._within = watched  # type: ignore[method-assign]
-    with contextlib.closing(Exploration(ensembles)) as exploration:
-        exploration._way_to = lambda suspicion: ([], ensembles.first().state)  # type: ignore[method-assign]
-        exploration.ensembles = ensembles.anew()  # what the search itself looks at is not watched
+    space._within_bounds = watched  # type: ignore[method-assign]
+    with contextlib.closing(Exploration(space)) as exploration:
+        exploration._path_to = lambda suspect: ([], space.initial().state)  # type: ignore[method-assign]
+        exploration.space = space.fresh_copy()  # what the search itself looks at is not watched
         exploration.run(lambda choices: False, lambda: True, reorderings)
     assert len(states) == exploration.states
-    return Reached(states, wrong - {""}, exploration.settled, exploration.longest_ms), exploration.transitions
+    return Reached(states, suspicion - {""}, exploration.settled, exploration.longest_ms), exploration.transitions
 
 
-def left_out_on_random_ways(bug: str, ways: int) -> int:
+def left_out_on_random_ways(bug: str, transitions: int) -> int:
     """Checks that two other steps reach each state that a sleep set leaves out, far beyond what can be explored.
 
     Returns the number of such states.
     """
     rng, left_out = random.Random(bug), 0
-    ensembles = of(ExplorationBounds(3, crashes=2, partitions=1, epochs=9, writes=2), bug)
-    for _ in range(ways):
-        state = ensembles.first().state
+    space = of(ExplorationBounds(3, crashes=2, partitions=1, epochs=9, writes=2), bug)
+    for _ in range(transitions):
+        state = space.initial().state
         for _ in range(300):
-            onward = ensembles.ways(state)
-            reordered = ensembles.reordered(state, 0)
-            for late in [way for way in reordered if way.asleep]:
-                tried = {way.state for way in ensembles.reordered(late.state, late.asleep)}
-                lost = {way.state for way in ensembles.reordered(late.state, 0)} - tried
+            onward = space.transitions(state)
+            reordered = space.reordered(state, 0)
+            for late in [transition for transition in reordered if transition.asleep]:
+                tried = {transition.state for transition in space.reordered(late.state, late.asleep)}
+                lost = {transition.state for transition in space.reordered(late.state, 0)} - tried
                 left_out += len(lost)
                 for other in onward:
-                    if lost and other.acts != late.acts:
-                        lost -= {way.state for way in ensembles.ways(other.state)}
-                assert not lost, late.acts
+                    if lost and other.actions != late.actions:
+                        lost -= {transition.state for transition in space.transitions(other.state)}
+                assert not lost, late.actions
             if not onward:
                 break
             state = rng.choice(onward if rng.random() < 0.03 else [*onward[:1], *_whole(reordered)]).state
     return left_out
 
 
-def _whole(ways: list[Transition]) -> list[Transition]:
+def _whole(transitions: list[Transition]) -> list[Transition]:
     """Those on which no server dies."""
-    return [way for way in ways if all(performed < 0 for _, _, performed in way.acts)]
+    return [transition for transition in transitions if all(performed < 0 for _, _, performed in transition.actions)]
 
 
 NO_FAULT = ExplorationBounds(epochs=2)
@@ -143,5 +143,5 @@ if __name__ == "__main__":
             flush=True,
         )
     for name in ("", *WITHIN_REACH):
-        count = left_out_on_random_ways(name, ways=10)
+        count = left_out_on_random_ways(name, transitions=10)
         print(f"{name or 'the correct server'}, with faults: {count:,} states left out, all reached in another order")

@@ -50,21 +50,25 @@ def test_two_servers_elect_a_leader_in_every_order_of_events(
 
 def test_growth_has_the_figures_of_the_search_that_ends_at_each_number_of_reorderings() -> None:
     whole = of(TWO)
-    whole.run(lambda way: False, lambda: True, 2)
+    whole.run(lambda transition: False, lambda: True, 2)
     for limit in range(3):
         part = of(TWO)
-        part.run(lambda way: False, lambda: True, limit)
+        part.run(lambda transition: False, lambda: True, limit)
         assert whole.growth[limit][:3] == (limit, part.states, part.transitions)
-    part.run(lambda way: False, lambda: True, 2)
+    part.run(lambda transition: False, lambda: True, 2)
     assert len(part.growth) == 3, "a search that is continued without more to do adds nothing"
 
 
 def test_servers_that_are_all_down_start_again() -> None:
-    ensembles = StateSpace(ExplorationBounds(2, crashes=2), Server)
-    state = ensembles.first().state
+    space = StateSpace(ExplorationBounds(2, crashes=2), Server)
+    state = space.initial().state
     for _ in range(2):
-        state = next(way.state for way in ensembles.ways(state) if way.acts[0][1] == (server_states.DIES,))
-    assert [way.acts[0][:2] for way in ensembles.ways(state)] == [
+        state = next(
+            transition.state
+            for transition in space.transitions(state)
+            if transition.actions[0][1] == (server_states.DIES,)
+        )
+    assert [transition.actions[0][:2] for transition in space.transitions(state)] == [
         (1, (server_states.START,)),
         (2, (server_states.START,)),
     ]
@@ -72,18 +76,18 @@ def test_servers_that_are_all_down_start_again() -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_real_servers_come_out_where_the_exploration_has_them(seed: int) -> None:
-    """Ways at random, with crashes, partitions and writes.  `retell` compares after each step, and judges the run."""
+    """Ways at random, with crashes, partitions and writes.  `run_path` compares after each step, and judges the run."""
     rng = random.Random(seed)
-    ensembles = StateSpace(ExplorationBounds(3, crashes=2, partitions=2, epochs=9, writes=2), Server)
-    way, choices = ensembles.first(), []
+    space = StateSpace(ExplorationBounds(3, crashes=2, partitions=2, epochs=9, writes=2), Server)
+    transition, choices = space.initial(), []
     for _ in range(150):
-        ways = ensembles.ways(way.state)
-        if not ways:
+        transitions = space.transitions(transition.state)
+        if not transitions:
             break
-        choices.append(0 if rng.random() < 0.7 else rng.randrange(len(ways)))
-        way = ways[choices[-1]]
-        assert not way.wrong
-    assert PathRunner(ensembles, None).retell(choices).valid is not False
+        choices.append(0 if rng.random() < 0.7 else rng.randrange(len(transitions)))
+        transition = transitions[choices[-1]]
+        assert not transition.suspicion
+    assert PathRunner(space, None).run_path(choices).valid is not False
 
 
 # ---- reductions ------------------------------------------------------------------------------------------------------
@@ -92,17 +96,17 @@ def test_real_servers_come_out_where_the_exploration_has_them(seed: int) -> None
 def seen_by_servers(bounds: ExplorationBounds, reorderings: int | None) -> tuple[set[tuple[str, ...]], int]:
     """What all servers say of themselves, in each state of the ensemble; and how many states there are."""
     exploration = of(bounds)
-    ensembles, said = exploration.ensembles, set()
-    ways = ensembles.in_order
+    space, epochs_reported = exploration.space, set()
+    transitions = space.in_order
 
     def looked_at(state: State) -> tuple[list[Transition], bool]:
-        servers = [ensembles.local[number].server for number in state[0]]
-        said.add(tuple(str(server and server.state()) for server in servers))
-        return ways(state)
+        servers = [space.local[number].server for number in state[0]]
+        epochs_reported.add(tuple(str(server and server.state()) for server in servers))
+        return transitions(state)
 
-    ensembles.in_order = looked_at  # type: ignore[method-assign]
+    space.in_order = looked_at  # type: ignore[method-assign]
     exploration.run(lambda choices: False, lambda: True, reorderings)
-    return said, exploration.states
+    return epochs_reported, exploration.states
 
 
 def nothing(server: Server) -> None:
@@ -142,8 +146,8 @@ def test_a_reduction_that_cuts_too_much_is_noticed(
 ) -> None:
     right, _ = seen_by_servers(ExplorationBounds(), 0)
     monkeypatch.setattr(server_states, "clear_dead_fields", broken)
-    wrong, _ = seen_by_servers(ExplorationBounds(), 0)
-    assert wrong != right
+    suspicion, _ = seen_by_servers(ExplorationBounds(), 0)
+    assert suspicion != right
 
 
 @pytest.mark.parametrize(
@@ -157,12 +161,12 @@ def test_sleep_sets_save_transitions_and_lose_no_state_no_suspicion_and_no_wait(
     reached, fewer = plain.really(plain.of(bounds, bug), reorderings)
     assert reached == everything
     assert fewer < transitions
-    assert bool(reached.wrong) == bool(bug)
+    assert bool(reached.suspicion) == bool(bug)
 
 
 @pytest.mark.parametrize("bug", ["", "forgets-epoch"])
 def test_what_is_asleep_is_reached_in_the_other_order_under_every_kind_of_fault(bug: str) -> None:
-    assert plain.left_out_on_random_ways(bug, ways=3) > 20
+    assert plain.left_out_on_random_ways(bug, transitions=3) > 20
 
 
 def neither_order(servers: int, due: list[EnabledEvent]) -> int:
@@ -192,7 +196,7 @@ def test_a_sleep_set_that_leaves_out_too_much_is_noticed(
         ("sync-commits-lost", "durability", ("--writes", 1)),
         ("own-vote-not-counted", "convergence", ("--servers", 2)),
         ("election-vote-not-updated", "convergence", ("--crashes", 1)),  # two have a leader, the third never joins
-        ("connects-for-ever", "convergence", ("--crashes", 1)),  # the usual order alone would take hours
+        ("connects-for-ever", "convergence", ("--crashes", 1)),  # the default order alone would take hours
     ],
 )
 def test_a_planted_bug_ends_as_an_ordinary_run_that_can_be_replayed(
@@ -225,10 +229,12 @@ def test_a_wait_for_a_leader_does_not_end_where_the_ways_end(
 ) -> None:
     monkeypatch.setattr(shard, "SAMPLE", 0)
     exploration = Exploration(StateSpace(bounds, core))
-    exploration.ensembles.rounds = 2  # fewer states
-    exploration.run(lambda way: PathRunner(exploration.ensembles, None).retell(way).valid is False, lambda: True, 0)
-    assert exploration.found is not None
-    assert list(PathRunner(exploration.ensembles, None).retell(exploration.found).broken) == ["convergence"]
+    exploration.space.rounds = 2  # fewer states
+    exploration.run(
+        lambda transition: PathRunner(exploration.space, None).run_path(transition).valid is False, lambda: True, 0
+    )
+    assert exploration.counterexample is not None
+    assert list(PathRunner(exploration.space, None).run_path(exploration.counterexample).broken) == ["convergence"]
 
 
 class Raises(Server):
@@ -247,7 +253,9 @@ class RaisesOnAccepting(Server):
 def test_a_core_that_raises_ends_the_exploration_with_its_own_error(core: type[Server]) -> None:
     exploration = Exploration(StateSpace(TWO, core))
     with pytest.raises(HarnessError, match=r"the core of server \d failed: KeyError: 'no role'"):
-        exploration.run(lambda way: PathRunner(exploration.ensembles, None).retell(way).valid is False, lambda: True)
+        exploration.run(
+            lambda transition: PathRunner(exploration.space, None).run_path(transition).valid is False, lambda: True
+        )
 
 
 def test_a_journal_that_cannot_be_written_is_not_blamed_on_the_core(
@@ -268,9 +276,9 @@ def test_an_exploration_out_of_memory_is_unknown_and_says_how_to_continue(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert explore("--servers", 2, "--memory", "1M", "--results", tmp_path) == 2
-    said = capsys.readouterr().out.splitlines()
-    assert said[0].startswith("Incomplete: it takes more than")
-    assert explore(*shlex.split(said[-1].removeprefix("continue: onethrone explore "))) == 0
+    epochs_reported = capsys.readouterr().out.splitlines()
+    assert epochs_reported[0].startswith("Incomplete: it takes more than")
+    assert explore(*shlex.split(epochs_reported[-1].removeprefix("continue: onethrone explore "))) == 0
     assert capsys.readouterr().out.startswith("Complete within these bounds: 2 servers")
 
 

@@ -21,11 +21,11 @@ TWO = ExplorationBounds(servers=2, epochs=2)
 
 
 def broken(core: type[Server], bounds: ExplorationBounds = TWO) -> list[str]:
-    """The promises that an exploration of the usual order finds broken."""
-    ensembles = StateSpace(bounds, core)
-    with contextlib.closing(Exploration(ensembles)) as search:
-        search.run(lambda way: PathRunner(ensembles, None).retell(way).valid is False, lambda: True, 0)
-        return [] if search.found is None else [*PathRunner(ensembles, None).retell(search.found).broken]
+    """The promises that an exploration of the default order finds broken."""
+    space = StateSpace(bounds, core)
+    with contextlib.closing(Exploration(space)) as search:
+        search.run(lambda transition: PathRunner(space, None).run_path(transition).valid is False, lambda: True, 0)
+        return [] if search.found is None else [*PathRunner(space, None).run_path(search.found).broken]
 
 
 class QuitsForGoodAtItsFirstTick(Server):

@@ -77,8 +77,8 @@ def test_no_figure_depends_on_how_many_waits_are_asked_about_at_once(
 
 def test_shards_share_the_steps_of_servers_that_they_work_out_for_a_sample_of_waits() -> None:
     def deep(shards: int) -> tuple[int, ...]:
-        ensembles = plain.of(ExplorationBounds(2, partitions=1, epochs=2))
-        with contextlib.closing(Exploration(ensembles, here(shards))) as exploration:
+        space = plain.of(ExplorationBounds(2, partitions=1, epochs=2))
+        with contextlib.closing(Exploration(space, here(shards))) as exploration:
             exploration.run(nobody, lambda: True, 0)
             assert exploration.deepest > search._SAMPLED_EVERY
             return figures(exploration)
@@ -136,9 +136,11 @@ def test_the_way_to_a_violation_leads_back_through_all_shards(
     bug: str, bounds: ExplorationBounds, promise: str
 ) -> None:
     with contextlib.closing(Exploration(plain.of(bounds, bug), here(3))) as exploration:
-        exploration.run(lambda way: PathRunner(exploration.ensembles, None).retell(way).valid is False, lambda: True, 0)
-    assert exploration.found is not None
-    assert promise in PathRunner(plain.of(bounds, bug), None).retell(exploration.found).broken
+        exploration.run(
+            lambda transition: PathRunner(exploration.space, None).run_path(transition).valid is False, lambda: True, 0
+        )
+    assert exploration.counterexample is not None
+    assert promise in PathRunner(plain.of(bounds, bug), None).run_path(exploration.counterexample).broken
     assert (exploration.longest_ms == NEVER_MS) == (promise == "convergence")
 
 
@@ -202,8 +204,8 @@ def test_a_signal_to_all_processes_loses_nothing(
     with under_way(tmp_path) as (process, children):
         for pid in (*children, process.pid):
             os.kill(pid, number)
-        said, _ = process.communicate(timeout=DEADLINE_S)
-    result = json.loads(said)
+        epochs_reported, _ = process.communicate(timeout=DEADLINE_S)
+    result = json.loads(epochs_reported)
     assert (process.returncode, result["stopped"], result["lost"]) == (2, "interrupted", False)
     assert shlex.split(result["continue"])[2:] == [
         "--resume",
@@ -223,8 +225,8 @@ def test_a_signal_to_all_processes_loses_nothing(
 def test_an_exploration_whose_worker_is_killed_is_unknown_and_saves_nothing(tmp_path: Path) -> None:
     with under_way(tmp_path) as (process, (one, _)):
         os.kill(one, signal.SIGKILL)
-        said, complaints = process.communicate(timeout=DEADLINE_S)
-    result = json.loads(said)
+        epochs_reported, complaints = process.communicate(timeout=DEADLINE_S)
+    result = json.loads(epochs_reported)
     assert (process.returncode, result["valid"], result["stopped"]) == (2, "unknown", "a worker died")
     assert "Traceback" not in complaints
     assert list(tmp_path.rglob("*.exploration*")) == []

@@ -309,7 +309,7 @@ def test_a_foreign_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -
 
 
 def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:
-    hosts = campaigns.OnHosts(ensembles=("n1,n2,n3",), allowed=NAMES)
+    hosts = campaigns.OnHosts(space=("n1,n2,n3",), allowed=NAMES)
     folder = night(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
     code, output = onethrone("campaign", "--resume", folder, "--trust")
     assert (code, "faults would hit n1, n2 and n3" in output) == (254, True), output

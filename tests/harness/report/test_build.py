@@ -286,7 +286,7 @@ def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader:
 def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_says(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    found = Exchange(["n1", "n2"], said=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
+    found = Exchange(["n1", "n2"], descriptions=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
     found.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
     found.refusals = [Refusal(n * S, "n2", "n1", "quorum", "Connection refused") for n in (5, 20, 30, 99)]
     lost = messages.undelivered(found, (10 * S, 40 * S))
@@ -364,7 +364,7 @@ def test_elections_are_counted_under_each_kind_of_fault_that_was_in_force_then(t
 def test_a_page_takes_so_many_messages_first_those_around_a_violation_then_those_of_elections(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    found = Exchange(["n1", "n2"], said=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
+    found = Exchange(["n1", "n2"], descriptions=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
     found.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
     monkeypatch.setattr(messages, "MESSAGES_MAX", 15)
     chosen = messages._chosen(found, [(51 * S, 51 * S)])

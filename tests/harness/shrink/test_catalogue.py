@@ -1,6 +1,6 @@
 """The bug history: every planted bug breaks its promise on its smallest known case, and the correct server none.
 
-The cases are `tests/bugs/*.json`; `python -m onethrone.harness.shrink.catalogue --keep NAME` finds one again.
+The cases are `tests/bugs/*.json`; `python -m onethrone.harness.shrink.catalogue --save NAME` finds one again.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ def stormy(seed: int = 7) -> Case:
 
 def search(case: Case, fails: Callable[[Case], bool], *, acts: bool = False) -> Search:
     """Ended, by itself."""
-    made = Search(case, lambda case: case.seeds if fails(case) else (), acts=acts)
+    made = Search(case, lambda case: case.seeds if fails(case) else (), shorten_recovery=acts)
     made.run()
     assert made.whole
     return made
@@ -123,7 +123,7 @@ def test_it_ends_whatever_the_predicate_says_and_asks_once_for_each_valid_case(s
         stormy(),
         lambda case: case.seeds if fails(case) else (),
         improved=lambda best, how: sizes.append(size(best)),
-        acts=True,
+        shorten_recovery=True,
     )
     made.run()
     assert made.whole
@@ -167,10 +167,10 @@ def test_what_may_be_asked_next_is_foreseen_in_its_order() -> None:
         assert case.key() == foreseen.pop(0)
         return case.seeds if {"f4", "f11"} <= set(ids(case)) else ()
 
-    def foresee(cases: Sequence[Case]) -> None:
+    def prefetch(cases: Sequence[Case]) -> None:
         foreseen[:] = [case.key() for case in cases]
 
-    Search(case_of(18), fails, foresee=foresee).run()
+    Search(case_of(18), fails, prefetch=foresee).run()
     assert asked
 
 

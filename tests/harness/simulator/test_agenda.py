@@ -17,4 +17,4 @@ def test_it_gives_what_a_stable_sort_gives_and_nothing_early() -> None:
         now += rng.randrange(4)
         due = sorted((one for one in waiting if one.when <= now), key=lambda one: one.when)
         waiting = [one for one in waiting if one.when > now]
-        assert [event_queue.take(now) for _ in range(len(due) + 1)] == [*due, None]
+        assert [event_queue.pop(now) for _ in range(len(due) + 1)] == [*due, None]

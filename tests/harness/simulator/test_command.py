@@ -128,7 +128,7 @@ def test_a_run_of_a_hierarchical_ensemble_on_hosts_is_simulated_with_its_groups_
     faults = (Fault("f1", "kill", 2.0, 2.0, "leader"),)
     Schedule(9, 6, 24.0, 1.0, 8.0, 16.0, faults).save(run / "schedule.json")
     assert simulate("--schedule", run, "--seed", 3, "--results", tmp_path / "results") == 0
-    inputs = RunInputs.beside(tmp_path / "results" / "latest")
+    inputs = RunInputs.load(tmp_path / "results" / "latest")
     assert inputs is not None
     assert (inputs.servers, inputs.settings.observers, inputs.settings.tick_ms) == (7, 1, 300)
     assert inputs.settings.groups == ((1, 2, 3), (4, 5, 6))

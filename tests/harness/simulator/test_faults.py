@@ -22,7 +22,7 @@ def test_what_a_stalled_switch_held_arrives_at_once_even_when_its_sender_has_giv
     ensemble.world.network.send(pipe, vote)
     ensemble.until(lambda: link.dead)  # nothing was acknowledged for tickTime x syncLimit
     assert ensemble.deliveries(since, low, high) == []
-    ensemble.world.network.let_go(path)
+    ensemble.world.network.release_held(path)
     ensemble.run(0.01)
     assert vote in ensemble.deliveries(since, low, high)
     assert path.blocked == 0
@@ -117,7 +117,7 @@ def test_a_leader_that_is_asked_to_steps_down_and_another_server_goes_on_as_befo
     leader = ensemble.settle()
     epoch = ensemble.process(leader).server.current_epoch
     follower = next(name for name in ensemble.world.hosts if name != leader)
-    ensemble.world.tell(ensemble.process(follower), StepDown())
+    ensemble.world.notify(ensemble.process(follower), StepDown())
     assert ensemble.observer.converged(ensemble.world.hosts)
     ensemble.carry_out(Fault("f1", "step-down", 1.0, 0.1, "leader"))
     ensemble.until(lambda: ensemble.is_over("f1"))

@@ -36,14 +36,14 @@ def short_runs_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(search, "DRAWN_EVERY", search.RUNS)
 
 
-def departures(count: int) -> Iterator[tuple[BranchPoint, SimulatedRun, random.Random]]:
+def branch_points(count: int) -> Iterator[tuple[BranchPoint, SimulatedRun, random.Random]]:
     """Of fresh runs, and of runs that left those."""
     rng = random.Random(1)
     recipe = mutation.fresh_recipe(THREE, rng)
     for number in range(count):
         trace = Trace()
         run = recipe.run(watch=trace.watch)
-        found = [departure for _, departure in mutation.branch_points(recipe, run.ops, trace)]
+        found = [point for _, point in mutation.branch_points(recipe, run.ops, trace)]
         if found:
             yield rng.choice(found), run, rng
         recipe = (
@@ -69,8 +69,8 @@ def test_watching_changes_nothing_of_a_run() -> None:
 
 def test_a_run_that_leaves_another_is_the_same_up_to_the_instant_and_then_differs() -> None:
     differ = 0
-    for departure, earlier, rng in departures(40):
-        later, at = mutation.mutate(departure, rng.random() < 0.5, rng).run(), departure.instant.at
+    for point, earlier, rng in branch_points(40):
+        later, at = mutation.mutate(point, rng.random() < 0.5, rng).run(), point.instant.at
         a_ms_before = at - 1_000_000  # an event that comes twice within it may start a fault early
         assert said_before(later, a_ms_before) == said_before(earlier, a_ms_before)
         differ += said_before(later, at + 2 * 10**9) != said_before(earlier, at + 2 * 10**9)
@@ -81,11 +81,11 @@ def test_a_fault_that_is_aimed_at_an_instant_begins_right_after_its_feature_was_
     rng, outcomes = random.Random(2), []
     for _ in range(8):
         recipe, trace = mutation.fresh_recipe(THREE, rng), Trace()
-        for feature, departure in list(mutation.branch_points(recipe, recipe.run(watch=trace.watch).ops, trace))[::3]:
-            again, at = Trace(), departure.instant.at
-            ops = mutation.mutate(departure, False, rng).run(watch=again.watch).ops
+        for feature, point in list(mutation.branch_points(recipe, recipe.run(watch=trace.watch).ops, trace))[::3]:
+            again, at = Trace(), point.instant.at
+            ops = mutation.mutate(point, False, rng).run(watch=again.watch).ops
             hit = any(op.process == "nemesis" and op.type == "invoke" and op.time - at in (0, 1) for op in ops)
-            outcomes.append((again.reached.get(feature) == departure.instant, hit))
+            outcomes.append((again.reached.get(feature) == point.instant, hit))
     assert len(outcomes) >= 30
     assert sum(reached for reached, _ in outcomes) >= 0.96 * len(outcomes)
     assert sum(hit for _, hit in outcomes) >= 0.5 * len(outcomes)
@@ -107,8 +107,8 @@ def test_the_corpus_goes_back_to_what_is_rare_and_keeps_the_ways_with_the_fewest
         corpus.add([(("common", "a"), by(1 if number < BRANCH_POINTS_MAX else 5, at=1))])
     corpus.add([(("rare", "a"), by(7, at=2))])
     chosen = [corpus.choose() for _ in range(2000)]
-    assert Counter(departure.instant.at for departure in chosen[:20])[2] >= 18
-    assert {departure.faults for departure in chosen if departure.instant.at == 1} == {1}
+    assert Counter(point.instant.at for point in chosen[:20])[2] >= 18
+    assert {point.faults for point in chosen if point.instant.at == 1} == {1}
 
 
 def test_the_same_state_is_a_new_feature_when_it_is_reached_from_another() -> None:
@@ -123,8 +123,8 @@ def test_to_aim_at_a_mark_the_corpus_goes_back_to_the_nearest_one_that_was_reach
     nearest, further, *_ = coverage_points.neighbors("follower-ahead")
     corpus = Corpus(random.Random(1), rarity=1.0)
 
-    def reach(mark: str, at: int) -> set[int]:
-        corpus.add([((mark,), BranchPoint(RunTimes(THREE, 0, {}, {}), Instant(at, None), 1))])
+    def reach(coverage_point: str, at: int) -> set[int]:
+        corpus.add([((coverage_point,), BranchPoint(RunTimes(THREE, 0, {}, {}), Instant(at, None), 1))])
         return {corpus.aim(["follower-ahead"]).instant.at for _ in range(50)}
 
     assert (reach("half-open", 1), reach("round-jump", 2)) == ({1}, {1, 2}), "these are in other files"

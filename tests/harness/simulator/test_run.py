@@ -103,7 +103,7 @@ def test_check_report_and_replay_work_on_the_folder_and_agree(
 
 def test_the_folder_says_what_the_run_is_a_function_of(kept: tuple[SimulatedRun, Path]) -> None:
     run, folder = kept
-    inputs = RunInputs.beside(folder)
+    inputs = RunInputs.load(folder)
     assert inputs is not None
     assert (inputs.seed, inputs.servers, inputs.bug, inputs.parameters) == (5, 5, "half-quorum", draw_parameters(5))
     again = simulate(
@@ -230,7 +230,7 @@ def test_a_hierarchical_ensemble_is_led_by_quorums_of_its_groups_and_judged_by_t
         assert sum(carried) >= 2
     assert min(map(len, quorums)) == 4  # fewer than a majority of nine
     assert not any(op.f == "state" and op.process == "n9" and op.value["role"] == "LEADING" for op in run.ops)
-    inputs = RunInputs.beside(tmp_path)
+    inputs = RunInputs.load(tmp_path)
     assert inputs is not None
     assert inputs.settings == GROUPS
     assert json.loads((tmp_path / "history.jsonl").read_text().splitlines()[0])["value"]["quorum"]["weights"] == {

@@ -137,7 +137,7 @@ def test_a_cluster_that_loses_a_worker_loses_no_seed_and_repeats_none_and_one_wi
     counted.clear()
     tally = Sweep(SPEC, range(9999), jobs=1, scheduler=cluster.address, watch=lambda seen: kill(second, seen)).run()
     assert tally.valid == "unknown"
-    assert "the cluster is gone: it has no worker" in tally.troubles
+    assert "the cluster is gone: it has no worker" in tally.problems
     assert 0 < tally.runs == len(counted) < 9999
     assert set(counted.values()) == {1}
 
@@ -211,7 +211,7 @@ def test_a_harness_that_does_not_find_the_canary_is_blind(monkeypatch: pytest.Mo
     assert tally.counts == {True: 2}
     assert tally.canary_runs > 0
     assert tally.valid == "unknown"
-    assert "blind" in tally.troubles[0]
+    assert "blind" in tally.problems[0]
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ def test_messages_of_one_connection_never_overtake_each_other_however_their_dela
     other = next(name for name in ensemble.world.hosts if name != leader)
     path = ensemble.world.network.paths[leader, other]
     path.faults["f"] = (PacketDelay.disturb, {"delay_ms": 50, "jitter_ms": 50})
-    path.add_up()
+    path.combine_faults()
     _, pipe = ensemble.connection(leader, other)
     since = ensemble.world.now
     packets = [QuorumPacket(PING, number, None) for number in range(1000, 1100)]
@@ -83,10 +83,10 @@ def test_a_message_that_is_late_is_not_hurried_by_one_behind_it() -> None:
     since = ensemble.world.now
     late, quick = QuorumPacket(PING, 1000, None), QuorumPacket(PING, 1001, None)
     path.faults["f"] = (PacketDelay.disturb, {"delay_ms": 400})
-    path.add_up()
+    path.combine_faults()
     ensemble.world.network.send(pipe, late)
     path.faults.clear()
-    path.add_up()
+    path.combine_faults()
     ensemble.world.network.send(pipe, quick)
     ensemble.run(0.39)
     assert late not in ensemble.deliveries(since, leader, other)
@@ -120,12 +120,12 @@ def test_unacknowledged_data_on_the_election_port_ends_the_connection_after_the_
     process = ensemble.process(low)
     message = process.server.current_notification(int(high[1:]))
     ensemble.world.network.send(pipe, message)
-    patience = ensemble.world.network.patience / SECOND
+    patience = ensemble.world.network.timeout_ns / SECOND
     ensemble.run(patience * 0.9)
     assert not link.dead
     ensemble.run(patience)
     assert link.dead
-    assert ensemble.world.marks["unacknowledged-too-long"] == 1
+    assert ensemble.world.coverage["unacknowledged-too-long"] == 1
     assert any(isinstance(event, Lost) for event in ensemble.steps(since, low))
     assert not any(isinstance(event, Lost) for event in ensemble.steps(since, high))
 
@@ -137,7 +137,7 @@ def test_a_connection_whose_wait_for_an_acknowledgement_was_over_once_times_out_
     link, pipe = ensemble.connection(a, b, ELECTION)
     there, back = ensemble.world.network.paths[a, b], ensemble.world.network.paths[b, a]
     message = ensemble.process(a).server.current_notification(int(b[1:]))
-    patience = ensemble.world.network.patience / SECOND
+    patience = ensemble.world.network.timeout_ns / SECOND
     there.blocked += 1
     back.blocked += 1
     ensemble.world.network.send(pipe, message)
@@ -198,15 +198,15 @@ def test_weather_holds_paths_back_and_resets_connections_and_ends_in_time() -> N
     ensemble = Ensemble(parameters=SimulationParameters(stalls=3.0, resets=3.0, half_open=0.5))
     ensemble.settle()
     ends = ensemble.world.now + 20 * SECOND
-    ensemble.world.network.begin_weather(ends)
+    ensemble.world.network.start_noise(ends)
     ensemble.run(19)
-    assert any(path.disturbed for path in ensemble.world.network.paths.values()) or ensemble.world.marks["half-open"]
-    assert ensemble.world.marks["half-open"] > 0
+    assert any(path.disturbed for path in ensemble.world.network.paths.values()) or ensemble.world.coverage["half-open"]
+    assert ensemble.world.coverage["half-open"] > 0
     ensemble.run(5)
-    marks, seen = dict(ensemble.world.marks), len(ensemble.delivered)
+    marks, seen = dict(ensemble.world.coverage), len(ensemble.delivered)
     assert not any(path.disturbed for path in ensemble.world.network.paths.values())
     ensemble.run(10)
-    assert ensemble.world.marks.get("half-open") == marks["half-open"]
+    assert ensemble.world.coverage.get("half-open") == marks["half-open"]
     assert len(ensemble.delivered) > seen
     ensemble.settle()
 
@@ -237,7 +237,7 @@ def test_a_server_that_syncs_executes_nothing_and_its_write_is_there_when_it_is_
     assert process.busy is not None
     effect, rest = process.busy
     before, since = dict(ensemble.host("n1").disk.epochs), ensemble.world.now
-    ensemble.world.tell(process, TimerDue("something"))
+    ensemble.world.notify(process, TimerDue("something"))
     while process.busy is not None and process.busy[0] is effect:
         assert ensemble.steps(since, "n1") == []
         assert ensemble.host("n1").disk.epochs == before
@@ -254,7 +254,7 @@ def test_a_server_doomed_around_its_next_write_dies_with_or_without_it_and_lets_
     ensemble.settle()
     host = ensemble.host("n1")
     process = ensemble.process(host.name)
-    process.doomed_by_disk = when
+    process.crash_at_write = when
     before, sent = dict(host.disk.epochs), []
     ensemble.world.network.send = lambda pipe, message: sent.append(message)  # type: ignore[method-assign]
     ensemble.world.perform(process, [StoreEpoch(ACCEPTED, 9), HangUp(1)])
@@ -268,12 +268,12 @@ def test_a_server_doomed_to_die_after_so_many_effects_performs_just_these() -> N
     ensemble.settle()
     host = ensemble.host("n2")
     process = ensemble.process(host.name)
-    process.doom = 2
+    process.effects_until_crash = 2
     effects: list[Effect] = [StoreEpoch(ACCEPTED, 7), StoreEpoch(CURRENT, 7), StoreEpoch(ACCEPTED, 8)]
     ensemble.world.perform(process, effects)
     assert not process.alive
     assert host.disk.epochs == {ACCEPTED: 7, CURRENT: 7}
-    assert ensemble.world.marks["died-between-two-effects"] == 1
+    assert ensemble.world.coverage["died-between-two-effects"] == 1
 
 
 def test_a_write_that_a_crash_interrupts_is_there_as_a_whole_or_not_at_all_and_both_happen() -> None:
@@ -307,14 +307,14 @@ def test_a_frozen_clock_fires_no_timer_and_a_thawed_one_goes_on() -> None:
     ensemble = Ensemble()
     leader = ensemble.settle()
     host = ensemble.host(leader)
-    host.clock.bend(ensemble.world.now, 0)
+    host.clock.skew(ensemble.world.now, 0)
     ensemble.world.clock_changed(host)
     reading, since = host.clock.read(ensemble.world.now), ensemble.world.now
     ensemble.run(5)
     assert host.clock.read(ensemble.world.now) == reading
     assert [event for event in ensemble.steps(since, leader) if isinstance(event, TimerDue)] == []
     thawed = ensemble.world.now
-    host.clock.straighten(ensemble.world.now)
+    host.clock.restore(ensemble.world.now)
     ensemble.world.clock_changed(host)
     assert host.clock.read(ensemble.world.now) >= reading + 5 * SECOND
     ensemble.run(1)
@@ -326,7 +326,7 @@ def test_a_fast_clock_fires_its_timers_sooner() -> None:
         ensemble = Ensemble()
         leader = ensemble.settle()
         host, since = ensemble.host(leader), ensemble.world.now
-        host.clock.bend(since, round(rate * 1_000_000))
+        host.clock.skew(since, round(rate * 1_000_000))
         ensemble.world.clock_changed(host)
         ensemble.run(20)
         return sum(event == TimerDue("leader") for event in ensemble.steps(since, leader))
@@ -384,8 +384,8 @@ def test_while_a_fault_is_in_force_it_takes_what_its_effects_say_and_then_gives_
             assert_taken(ensemble, kind, what, whom, since)
     ensemble.until(lambda: ensemble.is_over("f1"))
     host = ensemble.host(leader)
-    assert (host.paused, host.down, host.bends) == ({}, {}, {})
-    assert host.clock.rate == host.clock.rate_ordinary
+    assert (host.paused, host.down, host.clock_faults) == ({}, {}, {})
+    assert host.clock.rate == host.clock.normal_rate
     assert all(path.blocked == 0 and not path.disturbed for path in ensemble.world.network.paths.values())
     over = ensemble.world.now
     ensemble.settle()
@@ -461,7 +461,7 @@ def test_a_start_that_waited_for_a_pause_does_not_happen_while_another_fault_has
     ensemble.until(lambda: ensemble.is_over("p"))
     assert [host.process for host in ensemble.world.hosts.values()] == [None] * 3
     ensemble.until(lambda: ensemble.is_over("b"))
-    assert [host.lives for host in ensemble.world.hosts.values()] == [2] * 3
+    assert [host.starts for host in ensemble.world.hosts.values()] == [2] * 3
 
 
 # ---- clients ---------------------------------------------------------------------------------------------------------
@@ -473,7 +473,7 @@ def test_a_reply_to_another_session_does_not_answer_a_client() -> None:
     clients = SimulatedClients(ensemble.world, MemoryRecorder(lambda: 0), SimulationParameters(), 1)
     answers: list[int | None] = []
     ensemble.world.pause(process.host)
-    clients.ask(process, 7, SYNC_OP, b"", answers.append)
+    clients.request(process, 7, SYNC_OP, b"", answers.append)
     for session, answered in ((8, []), (7, [0])):
         clients.on_reply(process, Reply(session, clients.cxid, SYNC_OP, 0, 0, b""))
         assert answers == answered
