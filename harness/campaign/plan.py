@@ -53,10 +53,10 @@ from onethrone.harness.plan.schema import (
     time_limit_s,
 )
 from onethrone.harness.runs import scheduling
-from onethrone.harness.simulator import ensembles
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.run import draw_schedule, run_value
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
+from onethrone.harness.simulator.source_run import settings_from_plan
 from onethrone.harness.systems import mixed, registry
 from onethrone.nemesis.faults import KINDS, default_kinds
 from onethrone.nemesis.limits import Limits
@@ -370,7 +370,7 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, s
 def simulated(plan: CampaignPlan, setting: Setting, servers: int) -> SimulatorSettings:
     """The settings of a simulated run."""
     run = run_plan(plan, HostsPlan(simulated=servers), setting, mixes_of(plan, setting)[0], 0, plan.name)
-    return msgspec.structs.replace(ensembles.settings_from_plan(run), duration_s=plan.simulator.limit_s)
+    return msgspec.structs.replace(settings_from_plan(run), duration_s=plan.simulator.limit_s)
 
 
 def mixes_of(plan: CampaignPlan, setting: Setting) -> tuple[str, ...]:

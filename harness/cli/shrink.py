@@ -1,7 +1,7 @@
 """`onethrone shrink RUN`, in the simulator, or on hosts for a system that the simulator does not have.
 
-Exit codes: 0 the smallest case found is kept, 2 the run did not fail again, 254 there is nothing to shrink, 255
-interrupted (the best so far is kept).
+Exit codes: 0 the smallest case found is saved, 2 the run did not fail again, 254 there is nothing to shrink, 255
+interrupted (the best case so far is saved).
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ import json
 import os
 import shlex
 import sys
-from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
@@ -38,6 +38,38 @@ if TYPE_CHECKING:
     from onethrone.harness.shrink import ShrinkResult
 
 NAME = "shrunk"
+
+
+@dataclass(frozen=True)
+class _Options:
+    """The command's argument and options."""
+
+    run: Path
+    out: Path | None
+    promise: str
+    bug: str | None
+    budget: float
+    runs_max: int
+    jobs: int | None
+    tries: int
+    failures: int
+    explain: bool
+    own_hosts: bool
+    trusted: bool
+    max_down: int | None
+    never: tuple[str, ...]
+    results: Path
+    as_json: bool
+    quiet: bool
+
+    @property
+    def planted_bug(self) -> str | None:
+        """The bug to plant: "" for none, and None for the run's own."""
+        return "" if self.bug == "none" else self.bug
+
+    def log(self, text: str) -> None:
+        if not self.quiet:
+            print(text, file=sys.stderr, flush=True)
 
 
 @click.command()
@@ -76,28 +108,10 @@ NAME = "shrunk"
 @RESULTS
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
-def shrink_command(
-    run: Path,
-    out: Path | None,
-    promise: str,
-    bug: str | None,
-    budget: float,
-    runs_max: int,
-    jobs: int | None,
-    tries: int,
-    failures: int,
-    explain: bool,
-    own_hosts: bool,
-    trusted: bool,
-    max_down: int | None,
-    never: tuple[str, ...],
-    results: Path,
-    as_json: bool,
-    quiet: bool,
-) -> int:
+def shrink_command(**values: Any) -> int:
     """Find the smallest schedule that still breaks the promise that a run broke.
 
-    RUN is a run's folder, simulated or from hosts, or a schedule.  Ctrl-C stops the search and keeps the
+    RUN is a run's folder, simulated or from hosts, or a schedule.  Ctrl-C stops the search and saves the
     best case so far.
 
     The search uses the simulator for our own server. For other systems it reruns the schedule on hosts, with
@@ -108,54 +122,61 @@ def shrink_command(
       onethrone shrink results/latest --budget 2h --out small
     """
     from onethrone.harness.results import folder as folders
-    from onethrone.harness.shrink import NotReproduced, shrink
+    from onethrone.harness.shrink import NotReproduced
+
+    options = _Options(**values)
+    plan = _check_run(options)
+    run_folder = None if options.out else folders.create(options.results, NAME)
+    folder = run_folder.path if run_folder else options.out
+    assert folder is not None
+    try:
+        with folders.named_in_errors(folder) if run_folder else contextlib.nullcontext():  # --out may hold other files
+            return _in_simulator(options, folder) if plan is None else _on_hosts(options, plan, folder)
+    except NotReproduced as error:
+        return _not_reproduced(error, folder, options.as_json)
+    finally:
+        if run_folder:
+            _link_or_discard(run_folder)
+
+
+def _check_run(options: _Options) -> Plan | None:
+    """Check the run and the options before a folder is created. Return the plan, if the run is shrunk on hosts."""
     from onethrone.harness.simulator.source_run import load_source_run
 
-    def say(text: str) -> None:
-        if not quiet:
-            print(text, file=sys.stderr, flush=True)
-
-    if failures > tries:
-        raise UsageError(f"--failures {failures} needs --tries {failures} or more")
-    plan, planted = _limited(_plan_on_hosts(run, trusted), run, max_down, never), "" if bug == "none" else bug
-    if plan is not None and bug is not None:
-        raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
-    if plan is not None:
-        plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))
-    else:
-        was = load_source_run(run)  # what cannot be read is refused before a folder is made for it
-        for difference in was.differences(was.bug if planted is None else planted):
+    run = options.run
+    if options.failures > options.tries:
+        raise UsageError(f"--failures {options.failures} needs --tries {options.failures} or more")
+    plan = _with_limits(_plan_on_hosts(run, options.trusted), run, options.max_down, options.never)
+    if plan is None:
+        source = load_source_run(run)
+        for difference in source.differences(source.bug if options.planted_bug is None else options.planted_bug):
             click.echo(f"onethrone: {run}: {difference}", err=True)
-    made = None if out else folders.create(results, NAME)
-    folder = made.path if made else out
-    assert folder is not None
-    interrupt = _Interrupt()
-    naming = folders.named_in_errors(folder) if made else contextlib.nullcontext()  # --out may hold other files
-    try:
-        if plan is not None:
-            with naming:
-                return _on_hosts(plan, run, folder, promise, tries, failures, budget, runs_max, say, as_json)
-        with signals.handled(signals.TERMINATING, interrupt), naming:
-            shrunk = shrink(
-                run,
-                folder,
-                budget_s=budget,
-                runs_max=runs_max,
-                jobs=jobs or len(os.sched_getaffinity(0)),
-                log=say,
-                promise=promise,
-                bug=planted,
-            )
-            explained = _explained(shrunk, jobs or len(os.sched_getaffinity(0))) if explain else None
-    except NotReproduced as error:
-        return _not_reproduced(error, folder, as_json)
-    finally:
-        if made:
-            _link_or_discard(made)
-    if as_json:
-        told = {**shrunk._asdict(), "folder": str(shrunk.folder), "test": str(shrunk.test)}
-        told["schedule"] = str(shrunk.folder / "schedule.json")
-        click.echo(json.dumps(told | ({"explained": msgspec.to_builtins(explained)} if explained else {})))
+        return None
+    if options.bug is not None:
+        raise UsageError("--bug is for the simulator, and this run is shrunk on hosts", remedy="Leave it out.")
+    return plan.replace(hosts=consent.with_consent(plan.hosts, options.own_hosts))
+
+
+def _in_simulator(options: _Options, folder: Path) -> int:
+    from onethrone.harness.shrink import shrink
+
+    jobs = options.jobs or len(os.sched_getaffinity(0))
+    with signals.handled(signals.TERMINATING, _Interrupt()):
+        shrunk = shrink(
+            options.run,
+            folder,
+            budget_s=options.budget,
+            runs_max=options.runs_max,
+            jobs=jobs,
+            log=options.log,
+            promise=options.promise,
+            bug=options.planted_bug,
+        )
+        explained = _explain(shrunk, jobs) if options.explain else None
+    if options.as_json:
+        paths = {"folder": str(folder), "test": str(shrunk.test), "schedule": str(folder / "schedule.json")}
+        explanation = {"explained": msgspec.to_builtins(explained)} if explained else {}
+        click.echo(json.dumps(shrunk._asdict() | paths | explanation))
     else:
         click.echo(
             f"{plural(shrunk.faults_before, 'fault')} -> {shrunk.faults}: {shrunk.promise} is broken on "
@@ -164,36 +185,36 @@ def shrink_command(
         click.echo(shrunk.story)
         for line in explained.in_words() if explained else ():
             click.echo(line)
-        click.echo(report_in(shrunk.folder) or shrunk.folder)
+        click.echo(report_in(folder) or folder)
         click.echo(f"test:  {shrunk.test}")
-        click.echo(f"again: onethrone simulate --schedule {shlex.quote(str(shrunk.folder))}")
+        click.echo(f"again: onethrone simulate --schedule {shlex.quote(str(folder))}")
     return exit_codes.HARNESS_FAILED if shrunk.interrupted else exit_codes.VALID
 
 
 def _not_reproduced(error: UsageError, folder: Path, as_json: bool) -> int:
     """Report that the run did not fail again, and where the runs on hosts are that tried it."""
     print(f"onethrone: {error}", file=sys.stderr)
-    kept = {"folder": str(folder)} if _has_files(folder) else {}
-    if kept:
+    files = {"folder": str(folder)} if _has_files(folder) else {}
+    if files:
         print(f"onethrone: its files so far are in {folder}", file=sys.stderr)
     if as_json:
-        click.echo(json.dumps({"error": str(error), **kept}))
+        click.echo(json.dumps({"error": str(error), **files}))
     return exit_codes.UNKNOWN
 
 
-def _link_or_discard(made: RunFolder) -> None:
-    if _has_files(made.path):
-        made.link_by_name()
+def _link_or_discard(run_folder: RunFolder) -> None:
+    if _has_files(run_folder.path):
+        run_folder.link_by_name()
     else:
-        made.discard()
+        run_folder.discard()
 
 
 def _has_files(folder: Path) -> bool:
     return folder.is_dir() and any(folder.iterdir())
 
 
-def _explained(shrunk: ShrinkResult, jobs: int) -> Explanation | None:
-    """Why the smallest case fails; None where the search was interrupted, or this is."""
+def _explain(shrunk: ShrinkResult, jobs: int) -> Explanation | None:
+    """Explain why the smallest case fails. None if the search or the explanation was interrupted."""
     from onethrone.harness.simulator.branching import RunRecipe
     from onethrone.harness.simulator.explain import explain_if_possible
     from onethrone.harness.simulator.source_run import load_source_run
@@ -224,7 +245,7 @@ def _plan_on_hosts(run: Path, trusted: bool) -> Plan | None:
     return None if registry.is_simulated(plans.system_name(plan)) else plan
 
 
-def _limited(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
+def _with_limits(plan: Plan | None, run: Path, max_down: int | None, never: tuple[str, ...]) -> Plan | None:
     """The plan with the limits of the options.  Raises UsageError if the run's schedule exceeds them."""
     from onethrone.harness.plan import checks
     from onethrone.harness.runs.scheduling import load_schedule
@@ -241,30 +262,28 @@ def _limited(plan: Plan | None, run: Path, max_down: int | None, never: tuple[st
     return plan
 
 
-def _on_hosts(
-    plan: Plan,
-    run: Path,
-    folder: Path,
-    promise: str,
-    tries: int,
-    failures: int,
-    budget_s: float,
-    runs_max: int,
-    say: Callable[[str], None],
-    as_json: bool,
-) -> int:
+def _on_hosts(options: _Options, plan: Plan, folder: Path) -> int:
     from onethrone.harness.experiments.shrink import shrink_on_hosts
     from onethrone.harness.simulator.source_run import broken_promises
 
+    run, promise = options.run, options.promise
     schedule = schedules.load(schedule_file(run))
     broken = broken_promises((run if run.is_dir() else run.parent) / "results.json") or ()
     if not (promise or broken):
         raise UsageError(f"{run}: no verdict beside it names a broken promise", remedy="Name one with --promise.")
-    (wanted, *_) = current_names([promise or broken[0]])
+    (promise_name, *_) = current_names([promise or broken[0]])
     shrunk = shrink_on_hosts(
-        plan, schedule, wanted, folder, tries=tries, failures=failures, budget_s=budget_s, runs_max=runs_max, say=say
+        plan,
+        schedule,
+        promise_name,
+        folder,
+        tries=options.tries,
+        failures=options.failures,
+        budget_s=options.budget,
+        runs_max=options.runs_max,
+        say=options.log,
     )
-    if as_json:
+    if options.as_json:
         click.echo(json.dumps({**msgspec.to_builtins(shrunk, enc_hook=str), "schedule": str(folder / "schedule.json")}))
     else:
         faults, runs = plural(shrunk.faults_before, "fault"), plural(shrunk.runs, "run")
@@ -275,12 +294,12 @@ def _on_hosts(
 
 
 class _Interrupt:
-    """Ends the search, once: what comes after the first signal must not keep the best so far from being written."""
+    """Raises KeyboardInterrupt once. Later signals are ignored, so that the best case can still be saved."""
 
     def __init__(self) -> None:
-        self.came = False
+        self.received = False
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
-        if not self.came:
-            self.came = True
+        if not self.received:
+            self.received = True
             raise KeyboardInterrupt

@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import time
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
 
+from onethrone.checker.catalog import CODES
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.durations import Duration
@@ -23,28 +27,83 @@ from onethrone.harness.common.rerun import rerun_command
 from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.explanation import Explanation
-from onethrone.harness.simulator import ensembles, summary
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.bug_search import SIZES, CatalogueResult, find_all_bugs, find_bug, with_bug
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.guided.search import RUNS
 from onethrone.harness.simulator.parameters import Branch, draw_parameters
-from onethrone.harness.simulator.progress import SeedsProgress
-from onethrone.harness.simulator.simulated_run import SimulatedRun
-from onethrone.harness.simulator.source_run import SourceRun
-from onethrone.harness.simulator.source_run import load_source_run as given_by
-from onethrone.harness.simulator.sweep import Sweep, SweepSpec, SweepTally, classify, wilson
+from onethrone.harness.simulator.progress import SeedsProgress, length
+from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
+from onethrone.harness.simulator.source_run import SourceRun, check_ensemble, load_source_run
+from onethrone.harness.simulator.sweep import LISTED_MAX, Sweep, SweepSpec, SweepTally, classify, wilson
 from onethrone.nemesis.schedule import SEED_MAX, ScheduleError
 
-KEPT_MAX = 10
-"""Folders of failing seeds that a sweep keeps; the others are named, with the command that repeats them."""
+SAVED_MAX = 10
+"""Maximum number of failing seeds whose folders a sweep saves. The others are listed with their commands."""
+SHOWN_MAX = 20
+UNREACHED_SHOWN_MAX = 8
+_GROUPS = re.compile(r"\d{1,3}(,\d{1,3})*(/\d{1,3}(,\d{1,3})*)*")
+_BRANCHES = re.compile(r"\d{1,5}(\.\d{1,9})?:\d{1,10}(,\d{1,5}(\.\d{1,9})?:\d{1,10})*")
+_WEIGHTS = re.compile(r"\d{1,3}=\d{1,4}(,\d{1,3}=\d{1,4})*")
+
+
+@dataclass(frozen=True)
+class _Options:
+    """The command's options."""
+
+    seed: int | None
+    seeds: str | None
+    until: float | None
+    servers: int | None
+    observers: int | None
+    groups: str | None
+    weights: str | None
+    time_limit: float | None
+    schedule: Path | None
+    bug: str | None
+    search: str | None
+    branches: str | None
+    explain: bool
+    jobs: int | None
+    scheduler: str | None
+    results: Path
+    name: str
+    as_json: bool
+    quiet: bool
+
+    @property
+    def many(self) -> bool:
+        return self.seeds is not None or self.until is not None
+
+    @property
+    def guided(self) -> bool | None:
+        """None leaves the kind of search to the planted bug."""
+        return None if self.search is None else self.search == "guided"
+
+    @property
+    def workers(self) -> int:
+        return self.jobs or len(os.sched_getaffinity(0))
+
+    def check(self) -> None:
+        """Raise UsageError for options that contradict each other."""
+        seed = self.seed
+        if seed is not None and self.many:
+            raise UsageError("--seed is one run; --seeds and --until are many", remedy="Give one or the other.")
+        if self.branches is not None and seed is None:
+            raise UsageError("--branches belong to the run of one seed", remedy="Give that --seed, too.")
+        if self.guided and seed is not None:
+            raise UsageError(
+                "--seed is one run, and a guided search is many", remedy=f"Give --seeds {seed}:{seed + 1}."
+            )
+        if self.guided and self.schedule is not None:
+            raise UsageError("a guided search makes its own schedules", remedy="Leave out --schedule.")
 
 
 @click.command("simulate")
 @click.option(
-    "--seed", type=click.IntRange(0, SEED_MAX), help="Run this seed, and keep its folder whatever the verdict."
+    "--seed", type=click.IntRange(0, SEED_MAX), help="Run this seed, and save its folder whatever the verdict."
 )
-@click.option("--seeds", metavar="A:B", help="Run seeds A to B-1, and keep those that fail. Omit B for no limit.")
+@click.option("--seeds", metavar="A:B", help="Run seeds A to B-1, and save those that fail. Omit B for no limit.")
 @click.option("--until", metavar="10m", type=Duration(), help="Start no new runs after this long. Default: no limit.")
 @click.option("--servers", type=click.IntRange(3, 99), help="Number of servers. Default: 5, or the schedule's.")
 @click.option(
@@ -56,7 +115,7 @@ KEPT_MAX = 10
     "--time-limit",
     metavar="60s",
     type=Duration(20, 86_400),
-    help="Length of the schedule that each seed draws, in simulated time. Default: 60 s.",
+    help="Length of each run, in simulated time. Default: 60 s.",
 )
 @click.option(
     "--schedule",
@@ -72,7 +131,6 @@ KEPT_MAX = 10
 )
 @click.option(
     "--search",
-    "how",
     type=click.Choice(["random", "guided"]),
     help="random: each seed is one run. guided: each seed is a search of 2,000 runs, which aims faults at rare"
     " states. Default: random; guided for a rare --bug, unless you give --seed or --schedule.",
@@ -80,7 +138,7 @@ KEPT_MAX = 10
 @click.option(
     "--branches",
     metavar="12.5:7,30:2",
-    help="Switch to these random seeds at these times, so that the run goes on differently.",
+    help="Switch to another random seed at each of these times (SECONDS:SEED), to vary the rest of the run.",
 )
 @click.option(
     "--explain/--no-explain",
@@ -94,28 +152,8 @@ KEPT_MAX = 10
 @click.option("--name", default="simulated", help="Name of the runs' folder in the results.")
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 @click.option("--quiet", is_flag=True, help="Print nothing but the result.")
-def simulate_command(
-    seed: int | None,
-    seeds: str | None,
-    until: float | None,
-    servers: int | None,
-    observers: int | None,
-    groups: str | None,
-    weights: str | None,
-    time_limit: float | None,
-    schedule: Path | None,
-    bug: str | None,
-    how: str | None,
-    branches: str | None,
-    explain: bool,
-    jobs: int | None,
-    scheduler: str | None,
-    results: Path,
-    name: str,
-    as_json: bool,
-    quiet: bool,
-) -> int:
-    """Run our election server in a simulator: a simulated minute of the same protocol core takes under 0.2 s.
+def simulate_command(**values: Any) -> int:
+    """Run our election server in a deterministic simulator, where a minute takes under 0.2 s.
 
     \b
       onethrone simulate --seed 7
@@ -127,99 +165,86 @@ def simulate_command(
       onethrone simulate --bug half-quorum --seeds 0:100
       onethrone simulate --bug all
     """
-    many = seeds is not None or until is not None
-    _check_alone(seed, many, branches)
-    guided = None if how is None else how == "guided"
-    _check_guided(guided, seed, schedule)
-    schedule = folders.resolve(schedule) if schedule is not None else None  # the first run that is kept moves `latest`
-    given = given_by(schedule) if schedule is not None else SourceRun()
-    if seed is None and not many:
-        seed = given.seed
-    settings = given.settings
-    if observers is not None:
-        settings = msgspec.structs.replace(settings, observers=observers, swarm=False)
-    if groups is not None:
-        settings = msgspec.structs.replace(settings, groups=ensembles.parse_groups(groups))
-    if weights is not None:
-        settings = msgspec.structs.replace(settings, weights=ensembles.parse_weights(weights))
-    if time_limit is not None:
-        settings = msgspec.structs.replace(settings, duration_s=time_limit)
-    spec = SweepSpec(
-        servers or given.servers or 5,
-        given.schedule,
-        given.bug if bug is None else "" if bug == "none" else bug,
-        settings,
-        bool(guided),
-    )
-    ensembles.check_ensemble(spec.servers, settings)
-    check_bug(spec.bug, "", "all")
-    for difference in given.differences(spec.bug):
+    options = _Options(**values)
+    options.check()
+    schedule = folders.meant(options.schedule) if options.schedule else None  # saving a run moves `latest`
+    source = load_source_run(schedule) if schedule is not None else SourceRun()
+    seed = source.seed if options.seed is None and not options.many else options.seed
+    spec = _sweep_spec(options, source, seed)
+    for difference in source.differences(spec.bug):
         click.echo(f"onethrone: {schedule}: {difference}", err=True)
-    if spec.bug == "all" and (seed is not None or until is not None or scheduler):
-        raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
-    if spec.bug not in ("", "all") and seed is None:
-        spec = with_bug(spec, spec.bug, guided)
-    workers = jobs or len(os.sched_getaffinity(0))
-    keeper = _Keeper(spec, given, results, name, schedule, ensembles.parse_branches(branches or ""), workers * explain)
+    branches, explain_jobs = _parse_branches(options.branches or ""), options.workers if options.explain else 0
+    saver = _RunSaver(spec, source, options.results, options.name, schedule, branches, explain_jobs)
+    fixed_size = options.servers or source.schedule or spec.settings != source.settings
+    sizes = (spec.servers,) if fixed_size else SIZES
     try:
         if seed is not None:
-            return _one(keeper, keeper.recipe(seed), as_json)
-        progress = SeedsProgress(quiet)
-        sizes = (spec.servers,) if servers or given.schedule or settings != given.settings else SIZES
-        if spec.bug and spec.bug != "all" and not (many or scheduler):
-            return _one_bug(keeper, sizes, progress, as_json)
+            return _run_one(saver, saver.recipe(seed), options.as_json)
+        progress = SeedsProgress(options.quiet)
         if spec.bug == "all":
-            numbers = range(SEED_MAX) if seeds is None else _seeds(seeds)
-            found = find_all_bugs(spec, numbers, workers, progress.log, sizes, guided)
-            click.echo(json.dumps(found.to_json()) if as_json else found.summary)
-            return exit_codes.of(found.valid)
-        return _many(keeper, given, seeds, until, workers, scheduler or "", progress, as_json)
+            return _find_all_bugs(spec, sizes, options, progress)
+        if spec.bug and not (options.many or options.scheduler):
+            return _find_one_bug(saver, sizes, progress, options.as_json)
+        return _run_sweep(saver, source, options, progress)
     except ScheduleError as error:
         raise UsageError(str(error)) from None
 
 
-def _check_alone(seed: int | None, many: bool, branches: str | None) -> None:
-    """Whether what is said of one run is said of one."""
-    if seed is not None and many:
-        raise UsageError("--seed is one run; --seeds and --until are many", remedy="Give one or the other.")
-    if branches is not None and seed is None:
-        raise UsageError("--branches belong to the run of one seed", remedy="Give that --seed, too.")
+def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> SweepSpec:
+    """Combine the options with the run that --schedule names. Raises UsageError."""
+    settings = source.settings
+    if options.observers is not None:
+        settings = msgspec.structs.replace(settings, observers=options.observers, swarm=False)
+    if options.groups is not None:
+        settings = msgspec.structs.replace(settings, groups=_parse_groups(options.groups))
+    if options.weights is not None:
+        settings = msgspec.structs.replace(settings, weights=_parse_weights(options.weights))
+    if options.time_limit is not None:
+        settings = msgspec.structs.replace(settings, duration_s=options.time_limit)
+    bug = source.bug if options.bug is None else "" if options.bug == "none" else options.bug
+    spec = SweepSpec(options.servers or source.servers or 5, source.schedule, bug, settings, bool(options.guided))
+    check_ensemble(spec.servers, settings)
+    check_bug(bug, "", "all")
+    if bug == "all" and (seed is not None or options.until is not None or options.scheduler):
+        raise UsageError("--bug all looks for each bug over --seeds on this machine: no --seed, --until, --scheduler")
+    return with_bug(spec, bug, options.guided) if bug not in ("", "all") and seed is None else spec
 
 
-def _check_guided(guided: bool | None, seed: int | None, schedule: Path | None) -> None:
-    """Whether a guided search is left to make its own runs."""
-    if guided and seed is not None:
-        raise UsageError("--seed is one run, and a guided search is many", remedy=f"Give --seeds {seed}:{seed + 1}.")
-    if guided and schedule is not None:
-        raise UsageError("a guided search makes its own schedules", remedy="Leave out --schedule.")
+def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: SeedsProgress) -> int:
+    seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
+    result = find_all_bugs(spec, seeds, options.workers, progress.say, sizes, options.guided)
+    click.echo(json.dumps(result.to_json()) if options.as_json else result.summary)
+    return exit_codes.of(result.valid)
 
 
-def _one_bug(keeper: _Keeper, sizes: Sequence[int], progress: SeedsProgress, as_json: bool) -> int:
-    """Looks for one bug, and keeps the run that shows it."""
-    keeper.check_place()
-    if keeper.spec.guided:
-        progress.log(f"looking for {keeper.spec.bug} by guided search; this may take a few minutes")
-    found = find_bug(keeper.spec, range(SEED_MAX), sizes)
-    if found.recipe is None:
-        text = f"{found.bug} broke no {found.promise} in {plural(found.runs, 'run')}, {found.took_s:.1f} s of a core"
-        click.echo(json.dumps(CatalogueResult((found,)).to_json()) if as_json else text)
+def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: SeedsProgress, as_json: bool) -> int:
+    """Search for one planted bug, and save the run that shows it."""
+    saver.check_place()
+    if saver.spec.guided:
+        progress.log(f"looking for {saver.spec.bug} by guided search; this may take a few minutes")
+    search = find_bug(saver.spec, range(SEED_MAX), sizes)
+    if search.recipe is None:
+        text = (
+            f"{search.bug} broke no {search.promise} in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core"
+        )
+        click.echo(json.dumps(CatalogueResult((search,)).to_json()) if as_json else text)
         return exit_codes.of("unknown")
-    progress.log(f"{found.in_words} of a core")
-    keeper.spec = keeper.spec._replace(servers=found.servers)
-    return _one(keeper, found.recipe if found.guided else keeper.recipe(found.recipe.seed), as_json)
+    progress.log(f"{search.description} of a core")
+    saver.spec = saver.spec._replace(servers=search.servers)
+    return _run_one(saver, search.recipe if search.guided else saver.recipe(search.recipe.seed), as_json)
 
 
 # ---- one seed --------------------------------------------------------------------------------------------------------
 
 
-def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
-    keeper.check_branches(recipe)
-    began, seed = time.monotonic(), recipe.seed
-    run, folder = keeper.keep(recipe)
-    wall_s = time.monotonic() - began
+def _run_one(saver: _RunSaver, recipe: RunRecipe, as_json: bool) -> int:
+    saver.check_branches(recipe)
+    started, seed = time.monotonic(), recipe.seed
+    run, folder = saver.run_and_save(recipe)
+    wall_s = time.monotonic() - started
     if not as_json:  # the explanation takes seconds
         click.echo(run.verdict.summary)
-    explained = keeper.explain(recipe, run, folder)
+    explained = saver.explain(recipe, run, folder)
     if as_json:
         result = {
             "valid": run.valid,
@@ -233,7 +258,7 @@ def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
             "simulated_s": round(run.seconds, 3),
             "wall_s": round(wall_s, 3),
             "reached": run.reached,
-            "repeat": keeper.command(seed, folder),
+            "repeat": saver.command(seed, folder),
         } | ({"explained": msgspec.to_builtins(explained)} if explained else {})
         click.echo(json.dumps(result))
     else:
@@ -243,31 +268,31 @@ def _one(keeper: _Keeper, recipe: RunRecipe, as_json: bool) -> int:
             click.echo(line)
         click.echo(f"{run.seconds:.1f} simulated seconds, {plural(run.messages, 'message')}, in {wall_s:.2f} s")
         click.echo(report_in(folder) or folder)
-        click.echo(f"again: {keeper.command(seed, folder)}")
+        click.echo(f"again: {saver.command(seed, folder)}")
     return exit_codes.of(run.valid)
 
 
-class _Keeper:
-    """Runs a seed of the sweep again, keeps its folder, and explains why it failed."""
+class _RunSaver:
+    """Runs a seed, saves its folder, and explains why it failed."""
 
     def __init__(
         self,
         spec: SweepSpec,
-        given: SourceRun,
+        source: SourceRun,
         results: Path,
         name: str,
         schedule_path: Path | None,
         branches: tuple[Branch, ...],
-        explaining: int,
+        explain_jobs: int,
     ) -> None:
-        """`explaining`: the number of processes that explain a failure; 0: none is explained."""
+        """`explain_jobs`: the number of processes that explain a failure; 0: none is explained."""
         self.spec = spec
         self._results = results
         self._name = name
         self._schedule_path = schedule_path
-        self._given = given
+        self._source = source
         self._branches = branches
-        self._explaining = explaining
+        self._explain_jobs = explain_jobs
 
     def check_place(self) -> None:
         """Raises UsageError where nothing could be kept, before anything is run."""
@@ -282,18 +307,18 @@ class _Keeper:
                 remedy="Give an earlier time.",
             )
 
-    def keep(self, recipe: RunRecipe) -> tuple[SimulatedRun, Path]:
+    def run_and_save(self, recipe: RunRecipe) -> tuple[SimulatedRun, Path]:
         folder = folders.create(self._results, self._name)
         with folder.in_progress():
             try:
                 run = recipe.run(save_to=folder.path)
             except OSError as error:
-                raise HarnessError(f"{folder.path}: the run cannot be kept: {error.strerror or error}") from None
+                raise HarnessError(f"{folder.path}: the run cannot be saved: {error.strerror or error}") from None
         return run, folder.path
 
     def recipe(self, seed: int) -> RunRecipe:
         spec = self.spec
-        parameters = self._given.parameters_for(seed)
+        parameters = self._source.parameters_for(seed)
         if self._branches:
             parameters = parameters or draw_parameters(seed)
             earlier = (branch for branch in parameters.branches or () if branch.at <= self._branches[0].at)
@@ -301,93 +326,114 @@ class _Keeper:
         return RunRecipe(seed, spec.servers, spec.schedule, spec.bug, spec.settings, parameters)
 
     def explain(self, recipe: RunRecipe, run: SimulatedRun, folder: Path) -> Explanation | None:
-        """Why a kept run failed; None: it did not, or nobody wants to know."""
-        if run.valid is not False or not self._explaining:
+        """Explain a saved run. None if it did not fail, or with --no-explain."""
+        if run.valid is not False or not self._explain_jobs:
             return None
         from onethrone.harness.simulator.explain import explain_if_possible
 
-        return explain_if_possible(recipe, run, folder, self._explaining)
+        return explain_if_possible(recipe, run, folder, self._explain_jobs)
 
     def command(self, seed: int, folder: Path | None) -> str:
         """What repeats the seed.  A run that a guided search found is repeated from its folder, if it has one."""
-        from onethrone.harness.simulator.repeat import repeat_command
-
-        spec, given, path = self.spec, self._given, self._schedule_path
+        spec, source, path = self.spec, self._source, self._schedule_path
         if spec.guided and folder is not None:
             return rerun_command(folder)
-        return repeat_command(
-            seed, spec.servers, spec.bug, spec.settings, path, given.settings, given.bug, self._branches, spec.guided
+        return _repeat_command(
+            seed, spec.servers, spec.bug, spec.settings, path, source.settings, source.bug, self._branches, spec.guided
         )
+
+
+def _repeat_command(
+    seed: int,
+    servers: int,
+    bug: str,
+    settings: SimulatorSettings,
+    schedule: Path | None,
+    source: SimulatorSettings,
+    source_bug: str,
+    branches: Sequence[Branch] = (),
+    guided: bool = False,
+) -> str:
+    """The command that repeats a run or a guided search. It omits what `source` and `source_bug` already imply."""
+    selection = ["--search", "guided", "--seeds", f"{seed}:{seed + 1}"] if guided else ["--seed", str(seed)]
+    argv = ["onethrone", "simulate", *selection, "--servers", str(servers)]
+    if schedule is not None:
+        argv += ["--schedule", str(schedule)]
+    if settings.duration_s != source.duration_s:
+        argv += ["--time-limit", f"{settings.duration_s:g}"]
+    if (settings.observers, settings.swarm) != (source.observers, source.swarm):
+        argv += ["--observers", str(settings.observers)]
+    if settings.groups != source.groups:
+        argv += ["--groups", "/".join(",".join(map(str, group)) for group in settings.groups)]
+    if settings.weights != source.weights:
+        argv += ["--weights", ",".join(f"{sid}={weight}" for sid, weight in settings.weights.items())]
+    if bug != source_bug:
+        argv += ["--bug", bug or "none"]
+    if branches:
+        argv += ["--branches", ",".join(f"{Decimal(at) / SECOND:f}:{seed}" for at, seed in branches)]
+    return shlex.join(argv)
 
 
 # ---- many seeds ------------------------------------------------------------------------------------------------------
 
 
-def _many(
-    keeper: _Keeper,
-    given: SourceRun,
-    seeds: str | None,
-    until: float | None,
-    workers: int,
-    scheduler: str,
-    progress: SeedsProgress,
-    as_json: bool,
-) -> int:
+def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress: SeedsProgress) -> int:
+    seeds, until, workers, scheduler = options.seeds, options.until, options.workers, options.scheduler or ""
     until_s = float("inf") if until is None else until
     if seeds is None:
-        seeds = "0:" if until is not None else "0:8" if keeper.spec.guided else "0:100"
-    numbers = _seeds(seeds)
+        seeds = "0:" if until is not None else "0:8" if saver.spec.guided else "0:100"
+    numbers = _parse_seeds(seeds)
     if isinstance(numbers, _Endless) and until is None:
         raise UsageError(f"--seeds {seeds} has no end", remedy="Give --seeds A:B, or how long with --until.")
-    keeper.check_place()
+    saver.check_place()
     if scheduler:
         workers = dask_workers(scheduler, progress.quiet)
-    sweep = Sweep(keeper.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
-    if keeper.spec.guided:
+    sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
+    if saver.spec.guided:
         progress.log(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
     progress.begin(len(numbers) if isinstance(numbers, range) else None, until_s)
     try:
         tally = sweep.run()
     finally:
         progress.end()
-    kept = _keep_failing(keeper, tally)
-    result = _result(keeper, given, tally, kept, workers)
-    click.echo(json.dumps(result) if as_json else summary._format_sweep(result))
+    saved = _save_failing(saver, tally)
+    result = _sweep_json(saver, source, tally, saved, workers)
+    click.echo(json.dumps(result) if options.as_json else _format_sweep(result))
     return exit_codes.of(tally.valid)
 
 
-def _keep_failing(keeper: _Keeper, tally: SweepTally) -> dict[int, Path]:
-    """Folders of the first failing seeds.  A seed that ends otherwise this time is a defect of ours, and is said."""
-    kept: dict[int, Path] = {}
-    tally.failing.sort(key=lambda ended: (ended.valid is not False, ended.seed))
-    for ended in [ended for ended in tally.failing if ended.seconds][:KEPT_MAX]:
-        recipe = ended.recipe or keeper.recipe(ended.seed)
+def _save_failing(saver: _RunSaver, tally: SweepTally) -> dict[int, Path]:
+    """Save the first failing seeds. A different result this time is a defect of the simulator, and is reported."""
+    saved: dict[int, Path] = {}
+    tally.failing.sort(key=lambda result: (result.valid is not False, result.seed))
+    for result in [result for result in tally.failing if result.seconds][:SAVED_MAX]:
+        recipe = result.recipe or saver.recipe(result.seed)
         try:
-            run, folder = keeper.keep(recipe)
+            run, folder = saver.run_and_save(recipe)
         except (HarnessError, UsageError) as error:  # what was counted is worth more than a folder
-            tally.problems.append(f"seed {ended.seed} could not be kept: {error}")
+            tally.problems.append(f"seed {result.seed} could not be saved: {error}")
             break
-        if not kept:  # one explanation takes as long as a hundred seeds
-            keeper.explain(recipe, run, folder)
-        kept[ended.seed] = folder
-        if classify(run)[1] != ended.summary:
+        if not saved:  # one explanation takes as long as a hundred seeds
+            saver.explain(recipe, run, folder)
+        saved[result.seed] = folder
+        if classify(run)[1] != result.summary:
             tally.problems.append(
-                f"seed {ended.seed} ended otherwise when it was run again: the simulator is not deterministic"
+                f"seed {result.seed} had a different result when it was run again: the simulator is not deterministic"
             )
-    return kept
+    return saved
 
 
-def _result(
-    keeper: _Keeper, given: SourceRun, tally: SweepTally, kept: dict[int, Path], workers: int
+def _sweep_json(
+    saver: _RunSaver, source: SourceRun, tally: SweepTally, saved: dict[int, Path], workers: int
 ) -> dict[str, Any]:
     from onethrone.harness.simulator import coverage_points
 
-    spec = keeper.spec
+    spec = saver.spec
     runs = tally.runs
-    again = {}
-    for promise in given.broken or (tuple(sorted(tally.broken)) if spec.schedule is not None else ()):
+    reproduced = {}
+    for promise in source.broken or (tuple(sorted(tally.broken)) if spec.schedule is not None else ()):
         low, high = wilson(tally.broken[promise], runs)
-        again[promise] = {
+        reproduced[promise] = {
             "runs": tally.broken[promise],
             "of": runs,
             "share": round(tally.broken[promise] / runs, 4) if runs else None,
@@ -395,7 +441,7 @@ def _result(
         }
     return {
         "valid": tally.valid,
-        "summary": summary._summary(tally),
+        "summary": _summary(tally),
         "seeds": runs,
         "runs": tally.simulations,
         "counts": {str(valid).lower() if valid != "unknown" else "unknown": n for valid, n in tally.counts.items()},
@@ -403,24 +449,24 @@ def _result(
         "codes": dict(tally.codes.most_common()),
         "failing": [
             {
-                "seed": ended.seed,
-                "valid": ended.valid,
-                "broken": list(ended.broken),
-                "codes": list(ended.codes),
-                "summary": ended.summary,
-                "failures": list(ended.failures),
-                "run": str(kept[ended.seed]) if ended.seed in kept else None,
-                "repeat": keeper.command(ended.seed, kept.get(ended.seed)),
+                "seed": result.seed,
+                "valid": result.valid,
+                "broken": list(result.broken),
+                "codes": list(result.codes),
+                "summary": result.summary,
+                "failures": list(result.failures),
+                "run": str(saved[result.seed]) if result.seed in saved else None,
+                "repeat": saver.command(result.seed, saved.get(result.seed)),
             }
-            for ended in tally.failing
+            for result in tally.failing
         ],
-        "again": again,
+        "reproduced": reproduced,
         "canary": {"runs": tally.canary_runs, "found": tally.canary_found},
-        "troubles": tally.problems,
+        "problems": tally.problems,
         "reached": dict(sorted(tally.reached.items())),
         "never_reached": coverage_points.unreached(tally.reached),
         "workers": workers,
-        "deaths_of_workers": tally.deaths,
+        "worker_deaths": tally.deaths,
         "simulated_s": round(tally.seconds, 1),
         "messages": tally.messages,
         "wall_s": round(tally.wall_s, 2),
@@ -431,7 +477,77 @@ def _result(
     }
 
 
-# ---- what is given ---------------------------------------------------------------------------------------------------
+def _summary(tally: SweepTally) -> str:
+    return f"{_verdict_line(tally)} {tally.longest.sentence}".rstrip()
+
+
+def _verdict_line(tally: SweepTally) -> str:
+    runs = f" ({plural(tally.simulations, 'run')})" if tally.simulations > tally.runs else ""
+    totals = f"{plural(tally.runs, 'seed')}{runs}, {length(tally.seconds)} of simulated time"
+    if tally.valid is False:
+        promises = ", ".join(f"{promise} in {count}" for promise, count in sorted(tally.broken.items()))
+        return f"Invalid: {tally.counts[False]} of {totals}: {promises}."
+    if tally.valid == "unknown":
+        reasons = [*tally.problems]
+        if tally.counts["unknown"]:
+            first = next((result for result in tally.failing), None)
+            reason = f" (seed {first.seed}: {first.summary.strip().splitlines()[-1]})" if first else ""
+            reasons.append(f"{plural(tally.counts['unknown'], 'run is', 'runs are')} unknown{reason}")
+        return f"Unknown: {'; '.join(reasons) or 'nothing was run'} ({totals})."
+    return f"Valid: {totals}, and every promise was kept."
+
+
+def _format_sweep(result: dict[str, Any]) -> str:
+    """`result` is what `onethrone simulate --json` prints."""
+    lines = [result["summary"]]
+    if result["valid"] is False:  # otherwise the summary has them
+        lines += [f"also: {problem}" for problem in result["problems"]]
+    if not result["seeds"]:  # there are no statistics
+        return "\n".join(lines)
+    lines += [f"{code} in {plural(seeds, 'seed')}: {CODES[code].title}" for code, seeds in result["codes"].items()]
+    for promise, share in result["reproduced"].items():
+        low, high = share["interval_95"]
+        lines.append(
+            f"{promise} broke in {share['runs']} of {plural(share['of'], 'run')}: {100 * (share['share'] or 0):.1f} % "
+            f"(95 % interval {100 * low:.1f} to {100 * high:.1f} %)"
+        )
+    if result["canary"]["runs"]:
+        of = plural(result["canary"]["runs"], "run")
+        lines.append(f"canary: a planted bug was found in {result['canary']['found']} of {of}")
+    reached, never = len(result["reached"]), result["never_reached"]
+    lines.append(f"coverage: {plural(reached, 'rare branch', 'rare branches')} reached" + _unreached(never))
+    lines.append(
+        f"{result['seeds_per_s']} seeds/s, {result['simulated_s_per_s']} simulated seconds a second on "
+        f"{plural(result['workers'], 'worker')} ({result['simulated_s_per_core_s']} on one core), {result['wall_s']} s"
+    )
+    if result["worker_deaths"]:
+        lost = plural(result["worker_deaths"], "batch lost its worker", "batches lost their worker")
+        lines.append(f"retried: {lost}")
+    more = result["counts"].get("false", 0) + result["counts"].get("unknown", 0) - len(result["failing"][:SHOWN_MAX])
+    if more > 0:
+        lines.append(f"{more} more than these failed (--json names the first {LISTED_MAX}):")
+    for failing in result["failing"][:SHOWN_MAX]:
+        lines.append(f"  seed {failing['seed']}: {failing['summary'].strip().splitlines()[0]}")
+        lines += [f"    {failure.strip().splitlines()[-1]}" for failure in failing["failures"]]
+        if failing["run"]:
+            lines.append(f"    saved: {failing['run']}")
+        lines.append(f"    again: {failing['repeat']}")
+    return "\n".join(lines)
+
+
+def _unreached(points: Sequence[str]) -> str:
+    if not points:
+        return ", all"
+    names = ", ".join(points[:UNREACHED_SHOWN_MAX])
+    more = (
+        f" and {len(points) - UNREACHED_SHOWN_MAX} more (--json names them)"
+        if len(points) > UNREACHED_SHOWN_MAX
+        else ""
+    )
+    return f"; never: {names}{more}"
+
+
+# ---- parsing options -------------------------------------------------------------------------------------------------
 
 
 class _Endless(Iterable[int]):
@@ -442,8 +558,8 @@ class _Endless(Iterable[int]):
         return iter(range(self._first, SEED_MAX))
 
 
-def _seeds(text: str) -> range | _Endless:
-    """ "0:1000" without the last one, as Python's ranges; "0:" has no end."""
+def _parse_seeds(text: str) -> range | _Endless:
+    """Parse `--seeds`. As in a Python range, "0:1000" excludes 1000; "0:" has no end."""
     match = re.fullmatch(r"([0-9]+):([0-9]+)?", text.strip())
     if match is None:
         raise UsageError(f"--seeds {text!r}: give A:B, the first seed and the one after the last, as in 0:1000")
@@ -455,3 +571,28 @@ def _seeds(text: str) -> range | _Endless:
     if not first < int(match[2]):
         raise UsageError(f"--seeds {text}: there is no seed from {first} up to {match[2]}")
     return range(first, int(match[2]))
+
+
+def _parse_groups(text: str) -> tuple[tuple[int, ...], ...]:
+    """Parse `--groups`, such as "1,2,3/4,5,6", into the server ids of each group."""
+    if not _GROUPS.fullmatch(text):
+        raise UsageError(f"--groups {text!r}: give the ids of each group's servers, as in 1,2,3/4,5,6/7,8,9")
+    return tuple(tuple(map(int, group.split(","))) for group in text.split("/"))
+
+
+def _parse_weights(text: str) -> dict[int, int]:
+    """Parse `--weights`, such as "4=2,9=0", into weights by server id."""
+    if not _WEIGHTS.fullmatch(text):
+        raise UsageError(f"--weights {text!r}: give server ids with their weights, as in 4=2,9=0")
+    return {int(sid): int(weight) for sid, weight in (pair.split("=") for pair in text.split(","))}
+
+
+def _parse_branches(text: str) -> tuple[Branch, ...]:
+    """Parse `--branches`, such as "12.5:7,30:2": seed 7 from 12.5 s on, and seed 2 from 30 s on."""
+    if text and not _BRANCHES.fullmatch(text):
+        raise UsageError(f"--branches {text[:50]!r}: give seconds and seeds in the order of time, as in 12.5:7,30:2")
+    pairs = [pair.split(":") for pair in text.split(",") if pair]
+    branches = tuple(Branch(int(Decimal(at) * SECOND), int(seed)) for at, seed in pairs)
+    if [at for at, _ in branches] != sorted(at for at, _ in branches) or any(seed > SEED_MAX for _, seed in branches):
+        raise UsageError(f"--branches {text[:50]}: times have to rise, and a seed is at most {SEED_MAX}")
+    return branches

@@ -1,7 +1,8 @@
 """How long a majority waits for a leader, once nothing more goes wrong.
 
-The model.  From a state, the usual transitions lead on (`StateSpace.usual`): no fault begins, none ends, and nothing is
-late. The wait ends when all servers of the majority serve under one of them, as the promise `convergence` has it.
+The model.  From a state, the default transitions lead on (`StateSpace.default`): no fault begins, none ends, and
+nothing is late. The wait ends when all servers of the majority serve under one of them, as the promise `convergence`
+has it.
 
 The bounds of an exploration do not end a wait.  Servers that elect a dead leader again and again leave the bound on
 rounds after 7.7 s, and would look as if they had a leader in time.  So a wait is followed beyond the bounds.
@@ -21,7 +22,7 @@ FOLLOWED_MS = CONVERGENCE_MS + 3_000
 NEVER_MS = 1 << 32
 """The wait for a leader that does not come."""
 STEPS_MAX = 1 << 14
-"""Usual steps after which a leader that has not come never does."""
+"""Default steps after which a leader that has not come never does."""
 
 
 def elapsed_ms(transition: Transition) -> int:
@@ -30,12 +31,12 @@ def elapsed_ms(transition: Transition) -> int:
 
 
 def wait_for_leader(space: StateSpace, state: State) -> tuple[int, int]:
-    """The wait from this state in ms, or `NEVER_MS`; and the number of usual steps that show it."""
+    """The wait from this state in ms, or `NEVER_MS`; and the number of default steps that show it."""
     wait_ms = steps = 0
     while space.lacks_leader(state):
         if wait_ms > FOLLOWED_MS or steps == STEPS_MAX:
             return NEVER_MS, steps
-        transition = space.usual(state)
+        transition = space.default(state)
         state, wait_ms, steps = transition.state, wait_ms + elapsed_ms(transition), steps + 1
         if transition.suspicion:  # a server that has failed is down, which would excuse the others
             return NEVER_MS, steps
@@ -43,10 +44,10 @@ def wait_for_leader(space: StateSpace, state: State) -> tuple[int, int]:
 
 
 def steps_to_failure(space: StateSpace, state: State) -> int:
-    """The number of usual steps after which a settled ensemble looks wrong; 0 if it cycles or stays healthy."""
+    """The number of default steps after which a settled ensemble looks wrong; 0 if it cycles or stays healthy."""
     seen, time_ms = {state}, 0
     while time_ms <= FOLLOWED_MS and len(seen) < STEPS_MAX:
-        transition = space.usual(state)
+        transition = space.default(state)
         state, time_ms = transition.state, time_ms + elapsed_ms(transition)
         if transition.suspicion or space.diverged(state):
             return len(seen)

@@ -249,7 +249,7 @@ class PathRunner:
                 return
             if self.now > until and not any(link[6] or link[7] for link in state[1]):
                 break
-            state = self._follow(space.usual(state)).state
+            state = self._follow(space.default(state)).state
         else:  # no time passes, so a read could be early
             return
         self.record.note("controller", "info", "phase", {"phase": "end"})

@@ -1,12 +1,12 @@
 """Breadth first through all states of an ensemble, those that take few reorderings first.
 
 The model.  A state is expanded once, and remembered by its 64-bit fingerprint.  What takes a reordering waits
-until everything with fewer is done.  So the search is complete again and again: for the usual order, for every order
+until everything with fewer is done.  So the search is complete again and again: for the default order, for every order
 with one reordering, with two ...; and when no state is left, for every order.
 
 1.  Shards hold the states (`harness.explore.shard`).  The search goes in rounds: each shard expands some states, and
     then gets those that the others reached for it.  No count depends on the number of shards.
-2.  From each state in which a majority lacks a leader, the usual transitions lead on to one.  How long that takes is
+2.  From each state in which a majority lacks a leader, the default transitions lead on to one.  How long that takes is
     worked out whenever a number of reorderings is done.  A server that waits for minutes makes new states all that
     time, so a few states are also followed on the path there.
 3.  What looks wrong is given to `confirm`, which judges the run.  If no promise is broken, the search goes on.
@@ -30,7 +30,7 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.common import files, origin
 from onethrone.harness.explore.convergence import CONVERGENCE_MS, NEVER_MS, STEPS_MAX, wait_for_leader
 from onethrone.harness.explore.shard import ASKED_MAX, SHARED, Mail, Shard, ShardStats, Suspect, memory, version
-from onethrone.harness.explore.state_space import USUAL, State, StateSpace
+from onethrone.harness.explore.state_space import DEFAULT, State, StateSpace
 from onethrone.harness.explore.workers import Shards, in_this_process
 
 ROUND = 1_000
@@ -76,7 +76,7 @@ class Exploration:
         """Number of suspicious paths that broke no promise."""
         self.reorderings = 0
         self.explored = -1
-        """Up to how many reorderings every order was explored and judged; -1 before the usual order is."""
+        """Up to how many reorderings every order was explored and judged; -1 before the default order is."""
         self.depth = self.deepest = 0
         """Steps since the last reordering or the start of all servers, that one included; and the most.  At depth 0
         the states of fewer reorderings are looked at for their next one."""
@@ -164,7 +164,7 @@ class Exploration:
             self.out_of_bounds += result.out_of_bounds
             for suspect in result.suspects:
                 if self.counterexample is None:
-                    self._judge(self._path_to(suspect)[0] + [USUAL] * suspect.usual_steps, confirm)
+                    self._judge(self._path_to(suspect)[0] + [DEFAULT] * suspect.default_steps, confirm)
 
     def _count(self, holdings: list[ShardStats]) -> None:
         self._stats = ShardStats._make(map(sum, zip(*holdings, strict=True)))
@@ -191,7 +191,7 @@ class Exploration:
 
     def _judge_wait(self, fingerprint: int, confirm: Confirm) -> None:
         choices, state = self._path_to(Suspect(fingerprint))
-        self._judge(choices + [USUAL] * wait_for_leader(self.space, state)[1], confirm)
+        self._judge(choices + [DEFAULT] * wait_for_leader(self.space, state)[1], confirm)
 
     def _slowest(self) -> tuple[int, int]:
         """Of the states whose wait for a leader was not known: the longest wait, in ms, and its state."""

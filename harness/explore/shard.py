@@ -8,7 +8,7 @@ search (`harness.explore.search`) delivers it before the next round.
     is bounded by reorderings never works out what lies beyond its bound.
 2.  For each state the shard keeps the fingerprint of the state before it.  That is the path back.
 3.  Every shard knows all states and steps of single servers.  What one computes, the others receive with its mail.
-4.  How long a majority waits for a leader follows from the usual transitions, which lead from shard to shard.  Each
+4.  How long a majority waits for a leader follows from the default transitions, which lead from shard to shard.  Each
     pass of `ask`, `answer` and `jump` over the waits doubles the number of steps that are added up (pointer jumping).
 """
 
@@ -44,7 +44,7 @@ Piece = tuple[str, list[Any]]
 """A part of what a shard knows: the name of a table or queue, and entries that begin with a fingerprint.  Or `SHARED`,
 and what every shard knows."""
 SHARED = "shared"
-_TABLES, _QUEUES = ("parents", "waits_ms", "usual", "asleep"), ("now", "next", "later")
+_TABLES, _QUEUES = ("parents", "waits_ms", "default", "asleep"), ("now", "next", "later")
 
 
 class Suspect(NamedTuple):
@@ -52,8 +52,8 @@ class Suspect(NamedTuple):
 
     state: int
     leads_to: int | None = None
-    usual_steps: int = 0
-    """Number of usual steps after which the problem shows."""
+    default_steps: int = 0
+    """Number of default steps after which the problem shows."""
 
 
 class RoundResult(NamedTuple):
@@ -93,8 +93,8 @@ class Shard:
         """For each state that was seen, the one before it.  The first state is its own."""
         self.waits_ms: dict[int, int] = {}
         """How long a majority waits for a leader from a state on, if that is known and more than 0."""
-        self.usual: dict[int, tuple[int | None, int]] = {}
-        """Where it is not counted yet: a state that the usual transitions lead to (None: a leader), and the ms until
+        self.default: dict[int, tuple[int | None, int]] = {}
+        """Where it is not counted yet: a state that the default transitions lead to (None: a leader), and the ms until
         then.
         """
         self.asleep: dict[int, int] = {}
@@ -102,7 +102,7 @@ class Shard:
         self.now, self.next, self.later = StateQueue(), StateQueue(), StateQueue()
         """States to be expanded now, one step on, and for their reorderings."""
         self._pending: list[int] = []
-        """The states of `usual` that this pass has not got to yet."""
+        """The states of `default` that this pass has not got to yet."""
         self._shared = [0] * len(space.steps.tables)
         """How many entries of each of the servers' tables the other shards have, too."""
         self._pieces: Iterator[Piece] = iter(())
@@ -165,10 +165,10 @@ class Shard:
             self.later.append((fingerprint, asleep, state))
         if not self.space.lacks_leader(state):
             return transitions
-        if transitions and transitions[0].usual:
-            self.usual[fingerprint] = (hash(transitions[0].state), elapsed_ms(transitions[0]))
+        if transitions and transitions[0].default:
+            self.default[fingerprint] = (hash(transitions[0].state), elapsed_ms(transitions[0]))
         else:  # it leads out of the bounds
-            self.usual[fingerprint] = (None, wait_for_leader(self.space, state)[0])
+            self.default[fingerprint] = (None, wait_for_leader(self.space, state)[0])
         return transitions
 
     def _reach(self, reached: list[tuple[int, int, int | None, State]]) -> None:
@@ -215,9 +215,9 @@ class Shard:
         return ShardStats(len(self.parents), *queues, memory(), self._headroom(), self._clock_s - before_s)
 
     def _headroom(self) -> int:
-        """A full table is copied to one of twice its size, and working out the waits fills one as large as `usual`."""
+        """A full table is copied to one of twice its size, and working out the waits fills one as large as `default`."""
         tables = (*(getattr(self, name) for name in _TABLES), *self.space.steps.tables)
-        return ROUND_BYTES + 2 * max(map(sys.getsizeof, tables)) + sys.getsizeof(self.usual)
+        return ROUND_BYTES + 2 * max(map(sys.getsizeof, tables)) + sys.getsizeof(self.default)
 
     def parent_of(self, fingerprint: int) -> int:
         return self.parents[fingerprint]
@@ -233,38 +233,38 @@ class Shard:
 
     def begin_pass(self, _: None) -> int:
         """Returns the number of waits that are not known."""
-        self._pending = [*self.usual]
+        self._pending = [*self.default]
         return len(self._pending)
 
     def ask(self, _: None) -> Mail:
-        """Asks the owners of the states that `usual` leads to how it goes on from there, the deepest states first."""
+        """Asks the owners of the states that `default` leads to how it goes on from there, the deepest states first."""
         queries: list[set[int]] = [set() for _ in range(self.count)]
         for state in self._pending[-ASKED_MAX:]:
-            if (to := self.usual[state][0]) is not None:
+            if (to := self.default[state][0]) is not None:
                 queries[to % self.count].add(to)
         return [marshal.dumps([*packet]) for packet in queries]
 
     def answer(self, mail: Mail) -> Mail:
         """For each state: where it leads, or None if its wait is known; and the time in ms."""
-        usual, waits_ms = self.usual, self.waits_ms
+        default, waits_ms = self.default, self.waits_ms
         return [
             marshal.dumps(
-                {state: usual.get(state) or (None, waits_ms.get(state, 0)) for state in marshal.loads(packet)}
+                {state: default.get(state) or (None, waits_ms.get(state, 0)) for state in marshal.loads(packet)}
             )
             for packet in mail
         ]
 
     def jump(self, mail: Mail) -> tuple[int, int]:
         """Returns the longest wait that has become known, in ms, and its state."""
-        answers, usual, longest = [marshal.loads(packet) for packet in mail], self.usual, (0, 0)
+        answers, default, longest = [marshal.loads(packet) for packet in mail], self.default, (0, 0)
         for state in self._pending[-ASKED_MAX:]:
-            to, so_far_ms = usual[state]
+            to, so_far_ms = default[state]
             further, more_ms = (None, 0) if to is None else answers[to % self.count][to]
             wait_ms = min(so_far_ms + more_ms, NEVER_MS)
             if further is not None:
-                usual[state] = (further, wait_ms)
+                default[state] = (further, wait_ms)
                 continue
-            del usual[state]
+            del default[state]
             if wait_ms:
                 self.waits_ms[state] = wait_ms
                 longest = max(longest, (wait_ms, state))
@@ -273,7 +273,7 @@ class Shard:
 
     def give_up(self, _: None) -> int | None:
         """The waits that are still not known never end.  Returns the state of one of them, if there is one."""
-        endless, self.usual = self.usual, {}
+        endless, self.default = self.default, {}
         self.waits_ms.update(dict.fromkeys(endless, NEVER_MS))
         return next(iter(endless), None)
 

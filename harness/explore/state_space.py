@@ -10,7 +10,7 @@ and what is left of the bounds.  `transitions` lists everything that can happen 
 3.  A partition holds messages up, and everything on its way arrives when it is over.  So messages are late by as much
     time as a partition lasts.  TCP and dials give up meanwhile, as in `harness.simulator.network`.
 4.  A server dies at any time, between any two effects, and starts again at any time.
-5.  The first transition of a state is the *usual* one.  Taking another is a *reordering*.  A fault does not count as
+5.  The first transition of a state is the *default* one.  Taking another is a *reordering*.  A fault does not count as
     one, nor does its end while nothing else is pending.  The search visits states with few reorderings first.
 6.  Events at different servers commute.  Where two of them are both reorderings, only one order is tried: the lower
     sid first.  After a message to n3, one that was waiting for n1 is *asleep* (Godefroid's sleep sets, one step deep):
@@ -101,7 +101,7 @@ class Transition(msgspec.Struct, gc=False):
     suspicion: str = ""
     asleep: int = 0
     """The events that need not be tried next, as the sum of their `bit`."""
-    usual: bool = False
+    default: bool = False
 
 
 EnabledEvent = tuple[Callable[[State, int, Any], Transition], int, Any, int, int]
@@ -110,8 +110,8 @@ function's two arguments after the state, the servers involved as bits, and the 
 """
 
 ARRIVAL, ENDING, TIMEOUT = range(3)
-USUAL = -1
-"""The choice of the usual transition, even if it leads out of the bounds."""
+DEFAULT = -1
+"""The choice of the default transition, even if it leads out of the bounds."""
 
 
 def bit(sid: int, kind: int, which: int) -> int:
@@ -191,31 +191,31 @@ class StateSpace:
     # ---- what can happen next --------------------------------------------------------------------------------------
 
     def transitions(self, state: State) -> list[Transition]:
-        """All transitions from a state, the usual one first."""
+        """All transitions from a state, the default one first."""
         return [*self.in_order(state)[0], *self.reordered(state, 0)]
 
     def transition(self, state: State, choice: int) -> Transition:
-        """The transition with the index `choice` in `transitions`, or the usual one for `USUAL`."""
-        return self.usual(state) if choice == USUAL else self.transitions(state)[choice]
+        """The transition with the index `choice` in `transitions`, or the default one for `DEFAULT`."""
+        return self.default(state) if choice == DEFAULT else self.transitions(state)[choice]
 
-    def usual(self, state: State) -> Transition:
-        """The usual transition, even if it leads out of the bounds.  Some server has to be up."""
-        transition = self._usual(state, self._due(state))[0]
+    def default(self, state: State) -> Transition:
+        """The default transition, even if it leads out of the bounds.  Some server has to be up."""
+        transition = self._default(state, self._due(state))[0]
         self._deaths = []
         return transition
 
-    def _usual(self, state: State, due: list[EnabledEvent]) -> list[Transition]:
+    def _default(self, state: State, due: list[EnabledEvent]) -> list[Transition]:
         if not due:
             return self._advance_time(state)
         apply, at, argument, _, _ = due[0]
         return [apply(state, at, argument)]
 
     def in_order(self, state: State) -> tuple[list[Transition], bool]:
-        """The transitions that take no reordering, the usual one first; and whether there may be others."""
+        """The transitions that take no reordering, the default one first; and whether there may be others."""
         due = self._due(state)
-        transitions = self._usual(state, due)
+        transitions = self._default(state, due)
         if transitions:
-            transitions[0].usual = True
+            transitions[0].default = True
         transitions += [*self._faults(state), *(() if due else self._recoveries(state))]
         down = self.bounds.crashes and any(self.local[number].server is None for number in state[0])
         return self._within_bounds(transitions), len(due) > 1 or bool(due and (down or state[2][PARTITION]))
@@ -246,7 +246,7 @@ class StateSpace:
         return True
 
     def _due(self, state: State) -> list[EnabledEvent]:
-        """In the usual order: what arrives, the servers' timers, and connections that give up."""
+        """In the default order: what arrives, the servers' timers, and connections that give up."""
         servers, links, rest = state
         cut = rest[PARTITION]
         due: list[EnabledEvent] = []
@@ -408,7 +408,7 @@ class StateSpace:
         servers, links, rest = before.state
         servers = (*servers[: sid - 1], step.after, *servers[sid:])
         actions, suspicion = (*before.actions, (sid, event, performed)), before.suspicion or step.suspicion
-        if step.inward:
+        if step.internal:
             return Transition((servers, tuple(sorted(links)), rest), actions, suspicion)
         own_links, after = _split_links(links, sid)
         for effect in step.effects if performed < 0 else step.effects[:performed]:

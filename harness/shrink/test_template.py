@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import textwrap
-from importlib.metadata import version
 
+from onethrone.harness.results import version
 from onethrone.harness.shrink.case_file import SavedCase
 
 BUG_VARIABLE = "ONETHRONE_BUG"
@@ -65,7 +65,7 @@ def render(case: SavedCase, story: str) -> str:
         title=f"{promise} is broken" + (f" by the planted bug {bug}." if bug else "."),
         story=wrapped_story,
         how=how,
-        version=version("onethrone"),
+        version=version.number(),
         variable=BUG_VARIABLE,
         bug=bug or "none",
         case=case.to_json().replace("'", "\\u0027"),  # the same JSON, which cannot end the literal
@@ -79,8 +79,8 @@ def file_name(case: SavedCase) -> str:
 
 
 def _safe_name(text: str) -> str:
-    return re.sub(r"[^\w-]", "_", render)
+    return re.sub(r"[^\w-]", "_", text)
 
 
 def _identifier(text: str) -> str:
-    return re.sub(r"\W", "_", render)
+    return re.sub(r"\W", "_", text)

@@ -86,7 +86,7 @@ def explain(recipe: RunRecipe, run: SimulatedRun, folder: Path, jobs: int, promi
     return explanation
 
 
-# ---- the nearest passing run ------------------------------------------------------------------------------------
+# ---- the nearest passing run --------------------------------------------------------------------------
 
 FAULTS_MAX, OTHER_SEEDS_MAX = 16, 8
 """Maximum numbers of runs that are tried."""
@@ -176,7 +176,7 @@ def _describe_op(op: Op | None) -> str:
     return "it reports nothing more" if op is None else f"{describe_op(op)}, at {op.time / 1e9:.3f} s"
 
 
-# ---- the turning point ------------------------------------------------------------------------------------
+# ---- the turning point --------------------------------------------------------------------------
 
 SEEDS = 10
 POINTS = 6

@@ -15,14 +15,17 @@ import msgspec
 from onethrone.checker import catalog
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
-from onethrone.harness.common import files
+from onethrone.harness.common import files, toml
+from onethrone.harness.common.toml import Problem
+from onethrone.harness.plan import schema as plans
+from onethrone.harness.plan.checks import voter_problems
 from onethrone.harness.plan.generator import check_events
 from onethrone.harness.results import run_op
-from onethrone.harness.simulator import ensembles
 from onethrone.harness.simulator.parameters import SimulationParameters
 from onethrone.harness.simulator.simulated_run import RunInputs, SimulatorSettings
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.base import Ensemble, events_of
+from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule, ScheduleError
@@ -120,7 +123,6 @@ def _not_simulated(folder: Path, system: str, *options: str) -> UsageError:
 def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
     """Read the ensemble's settings and the planted bug from the plan of a run on hosts."""
     from onethrone.harness.plan import checks
-    from onethrone.harness.plan import schema as plans
     from onethrone.harness.plan.file import read
 
     try:
@@ -143,7 +145,7 @@ def _read_plan(path: Path, schedule: Schedule) -> SourceRun:
         "settle_s": plan.nemesis.settle_s,
     }
     ignored = tuple(name for name, is_set in unsimulated.items() if is_set)
-    servers, settings = len(plans.host_names(plan)), ensembles.settings_from_plan(plan)
+    servers, settings = len(plans.host_names(plan)), settings_from_plan(plan)
     return SourceRun(schedule, None, servers, settings, plan.ensemble.bug, is_run=True, ignored=ignored)
 
 
@@ -157,3 +159,31 @@ def broken_promises(path: Path) -> tuple[str, ...] | None:
         return catalog.current_names(sorted(first, key=lambda name: (first[name], name)))
     except (OSError, *JSON_ERRORS, KeyError, TypeError, AttributeError):
         return None
+
+
+def check_ensemble(servers: int, settings: SimulatorSettings) -> None:
+    """Raises UsageError for an ensemble that no server could lead, with every reason."""
+    sids = range(1, servers + 1)
+    observers = sids[servers - settings.observers :]
+    problems = voter_problems(sids, observers, settings.groups, settings.weights)
+    toml.refuse("", [Problem("", key and f"--{key}", message) for key, message in problems])
+
+
+def settings_from_plan(plan: plans.Plan) -> SimulatorSettings:
+    """The ensemble of a run on hosts.  Observers come last here; the others keep the order that elections go by.
+
+    The servers of a system that is configured otherwise than ours get the default settings.
+    """
+    ensemble, servers = plan.ensemble, plan.system_settings
+    servers = servers if isinstance(servers, ZooKeeperSettings) else ZooKeeperSettings()
+    ordered = sorted(plans.host_names(plan), key=lambda name: name in ensemble.observers)
+    sid_of = {name: sid for sid, name in enumerate(ordered, 1)}
+    return SimulatorSettings(
+        tick_ms=servers.tick_ms,
+        init_limit=servers.init_limit,
+        sync_limit=servers.sync_limit,
+        max_notification_interval_ms=servers.max_notification_interval_ms,
+        observers=len(ensemble.observers),
+        groups=tuple(tuple(sid_of[name] for name in group) for group in ensemble.groups),
+        weights={sid_of[name]: weight for name, weight in ensemble.weights.items()},
+    )

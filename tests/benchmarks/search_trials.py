@@ -53,7 +53,7 @@ def carry_out(bug: str, arm: str, number: int) -> SearchTrial:
     assert compiled.in_use(), "run `make compiled` first"
     coverage_points.all_points()  # it reads the sources, once
     first, usual = FIRST_SEED + number * SEEDS_A_TRIAL, search.runs
-    search.runs = partial(usual, tactics=search.SearchOptions(**ABLATIONS.get(arm, {})))
+    search.runs = partial(usual, options=search.SearchOptions(**ABLATIONS.get(arm, {})))
     try:
         found = find_bug(
             SweepSpec(bug=bug, guided=arm != RANDOM), range(first, first + SEEDS_A_TRIAL), budget_s=CENSORED_S

@@ -1,18 +1,17 @@
 """What version 0.1 made still works: `v0_1/` holds one of each, as commit e326dce left it (see its README).
 
-Everything goes through the command line, so that these tests outlive every move inside.  They never change the fixture.
+Everything goes through the command line or the public package, so that these tests outlive every move inside.  They
+never change the fixture.
 """
 
 from __future__ import annotations
 
 import http.client
 import json
-import os
 import re
 import shutil
 import signal
 import subprocess
-import sys
 import tarfile
 import time
 from collections.abc import Iterator
@@ -21,6 +20,7 @@ from typing import Any
 
 import pytest
 
+from onethrone.testing import failing_case
 from tests.compat.files import ONETHRONE, V0_1, history, onethrone, read
 
 EMITTED = ("shrunk-epochs/small/test_forgets_epoch.py", "shrunk-history/small/test_trunc_skipped.py")
@@ -211,23 +211,12 @@ def test_a_failing_run_of_0_1_is_shrunk(find: Any, bug: str, results: Path, tmp_
 
 
 @pytest.mark.parametrize("emitted", EMITTED)
-def test_a_test_that_0_1_emitted_fails_with_the_bug_and_passes_without(
-    emitted: str, results: Path, tmp_path: Path
-) -> None:
-    """As it was written: its import, what it asks of the case, the names of bug and promise."""
-    file = shutil.copy(results / emitted, tmp_path)
-    words = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", str(tmp_path), str(file)]
-
-    def pytest_says(**variables: str) -> subprocess.CompletedProcess[str]:
-        given = {name: value for name, value in os.environ.items() if name != "ONETHRONE_BUG"} | variables
-        return subprocess.run(words, capture_output=True, text=True, env=given, check=False)
-
-    with_bug, without = pytest_says(), pytest_says(ONETHRONE_BUG="none")
-    assert with_bug.returncode == 1, with_bug.stdout + with_bug.stderr  # 2 would be: it cannot be imported
-    assert "AssertionError" in with_bug.stdout
-    assert "1 failed" in with_bug.stdout
-    assert without.returncode == 0, without.stdout + without.stderr
-    assert "1 passed" in without.stdout
+def test_the_case_in_a_test_that_0_1_emitted_fails_with_the_bug_and_passes_without(emitted: str, results: Path) -> None:
+    """The test itself imports a module that is gone, but the JSON in it can be passed to `failing_case`."""
+    text = (results / emitted).read_text(encoding="utf-8").split("'''")[1]
+    case = failing_case(text)
+    assert case.promise in case.run(bug=json.loads(text)["bug"]).broken
+    assert not case.run(bug="").broken
 
 
 # ---- campaigns -----------------------------------------------------------------------------------------------------

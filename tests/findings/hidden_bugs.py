@@ -55,7 +55,7 @@ def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int | None) ->
     search.run(
         lambda transition: PathRunner(search.space, None).run_path(transition).valid is False, lambda: True, reorderings
     )
-    assert search.found is None
+    assert search.counterexample is None
     assert search.longest_ms <= CONVERGENCE_MS
     assert search.settled
     assert bug.bitten, "these bounds do not reach the bug"

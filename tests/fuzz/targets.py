@@ -115,7 +115,7 @@ def _replay(box: Box) -> list[str]:
     words = box.options({"--bug": ["none", "half-quorum"], "--json": None}, 1)
     if box.rng.randrange(3) == 0:
         known: dict[str, list[str] | None] = {
-            "--step": None, "--whole": None, "--from": ["1s", "line:3", "0"], "--until": ["2s", "line:9", "2.5"],
+            "--step": None, "--full-state": None, "--from": ["1s", "line:3", "0"], "--until": ["2s", "line:9", "2.5"],
         }  # fmt: skip
         words += ["--server", box.rng.choice(("n1", "n2", box.word())), *box.options(known, 3)]
     return ["replay", *words, run_folder(box, *names)]

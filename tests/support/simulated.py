@@ -25,8 +25,8 @@ class Ensemble:
     def __init__(
         self,
         servers: int = 3,
-        parameters: SimulationParameters = SimulationParameters(),
-        seed: int = 1,  # noqa: B008
+        parameters: SimulationParameters = SimulationParameters(),  # noqa: B008 - it is frozen
+        seed: int = 1,
     ) -> None:
         members = tuple(Member(sid, f"10.0.0.{sid}", 2888, 3888) for sid in range(1, servers + 1))
         configs = {f"n{m.sid}": Config(m.sid, members, tick_ms=500, init_limit=4, sync_limit=2) for m in members}

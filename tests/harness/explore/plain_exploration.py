@@ -34,7 +34,7 @@ def of(bounds: ExplorationBounds, bug: str = "") -> StateSpace:
 def plainly(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
     """What every way with up to so many reorderings reaches, and the number of transitions."""
     states: set[State] = set()
-    usual: dict[State, Transition] = {}
+    default: dict[State, Transition] = {}
     taken, transitions, suspicion = 0, [space.initial()], set()
     for left in range(reorderings, -1, -1):
         reordered: list[Transition] = []
@@ -46,18 +46,18 @@ def plainly(space: StateSpace, reorderings: int) -> tuple[Reached, int]:
             states.add(transition.state)
             if is_new and not space.settled(transition.state):
                 in_order, _ = space.in_order(transition.state)
-                if in_order and in_order[0].usual and space.lacks_leader(transition.state):
-                    usual[transition.state] = in_order[0]
+                if in_order and in_order[0].default and space.lacks_leader(transition.state):
+                    default[transition.state] = in_order[0]
                 transitions += in_order
                 reordered += space.reordered(transition.state, 0) if left else []
         transitions = reordered
-    longest_ms = max(_wait_ms(state, usual) for state in states)
+    longest_ms = max(_wait_ms(state, default) for state in states)
     return Reached(states, suspicion - {""}, sum(map(space.settled, states)), longest_ms), taken - 1
 
 
-def _wait_ms(state: State, usual: dict[State, Transition]) -> int:
+def _wait_ms(state: State, default: dict[State, Transition]) -> int:
     wait_ms, passed = 0, set()
-    while (transition := usual.get(state)) is not None:
+    while (transition := default.get(state)) is not None:
         if id(transition) in passed:
             return NEVER_MS
         passed.add(id(transition))

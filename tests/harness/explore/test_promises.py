@@ -25,7 +25,9 @@ def broken(core: type[Server], bounds: ExplorationBounds = TWO) -> list[str]:
     space = StateSpace(bounds, core)
     with contextlib.closing(Exploration(space)) as search:
         search.run(lambda transition: PathRunner(space, None).run_path(transition).valid is False, lambda: True, 0)
-        return [] if search.found is None else [*PathRunner(space, None).run_path(search.found).broken]
+        return (
+            [] if search.counterexample is None else [*PathRunner(space, None).run_path(search.counterexample).broken]
+        )
 
 
 class QuitsForGoodAtItsFirstTick(Server):

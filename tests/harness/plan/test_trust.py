@@ -309,7 +309,7 @@ def test_a_foreign_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -
 
 
 def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:
-    hosts = campaigns.OnHosts(space=("n1,n2,n3",), allowed=NAMES)
+    hosts = campaigns.OnHosts(ensembles=("n1,n2,n3",), allowed=NAMES)
     folder = night(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
     code, output = onethrone("campaign", "--resume", folder, "--trust")
     assert (code, "faults would hit n1, n2 and n3" in output) == (254, True), output
@@ -360,7 +360,7 @@ def test_a_forged_exploration_is_unpickled_only_with_trust(onethrone: Command) -
             return exec, (PYTHON,)
 
     body = pickle.dumps(Bomb())
-    Path("sent").write_bytes(search._begin() + hashlib.sha256(body).digest() + bytes(origin.SEAL_BYTES) + body)
+    Path("sent").write_bytes(search._header() + hashlib.sha256(body).digest() + bytes(origin.SEAL_BYTES) + body)
     code, output = onethrone("explore", "--resume", "sent", "--jobs", "1")
     assert (code, "add --trust" in output, ran()) == (254, True, False), output
     onethrone("explore", "--resume", "sent", "--jobs", "1", "--trust")

@@ -358,7 +358,7 @@ def test_what_cannot_be_replayed_is_said_plainly(run: Path, tmp_path: Path) -> N
 
 def state_of(output: str) -> dict[str, str]:
     """The whole state that a walk ends with."""
-    tail = output[output.index("its whole state:") :].splitlines()[1:]
+    tail = output[output.index("its full state:") :].splitlines()[1:]
     return dict(line.strip().split(": ", 1) for line in tail)
 
 
@@ -370,7 +370,7 @@ def test_a_walk_shows_each_input_its_effects_and_what_changed(recorded: Path) ->
     assert "the server starts" in told.output
     assert "=> REPORT LOOKING" in told.output
     state: dict[str, str] = {}
-    for line in told.output[: told.output.index("its whole state:")].splitlines():
+    for line in told.output[: told.output.index("its full state:")].splitlines():
         if line.endswith("the server starts"):
             state = {}
         if not line.startswith("       "):
@@ -390,7 +390,7 @@ def test_a_walk_ends_at_the_run_time_that_it_was_given(recorded: Path) -> None:
     states = [(e[0], e[3]) for e in events(recorded) if e[1] == "n3" and e[2] == "state"]
     origin = events(recorded)[0][0]
     times = replay_run(recorded, "n3").servers[0].times
-    inputs = {time + origin: (line, now) for line, points in times._lives for now, time in points}
+    inputs = {time + origin: (line, now) for line, points in times._processes for now, time in points}
     for (time, value), (after, _) in pairwise(states):
         if after - time < 10_000 or inputs[time] == inputs[after]:
             continue  # there is no whole microsecond between them, or one input made both: nothing is between them
@@ -406,7 +406,7 @@ def test_a_walk_may_begin_later_and_shows_the_whole_state_then(recorded: Path) -
     told = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step")
     assert "line 4," not in told.output
     assert told.output.count("database.log: ") == 2  # at its first input, and at the end
-    whole = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step", "--whole")
+    whole = command(recorded, "--server", "n3", "--from", "line:5", "--until", "line:6", "--step", "--full-state")
     assert whole.output.count("database.log: ") == 3
 
 

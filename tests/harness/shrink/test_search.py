@@ -34,7 +34,7 @@ def search(case: Case, fails: Callable[[Case], bool], *, acts: bool = False) -> 
     """Ended, by itself."""
     made = Search(case, lambda case: case.seeds if fails(case) else (), shorten_recovery=acts)
     made.run()
-    assert made.whole
+    assert made.complete
     return made
 
 
@@ -126,8 +126,8 @@ def test_it_ends_whatever_the_predicate_says_and_asks_once_for_each_valid_case(s
         shorten_recovery=True,
     )
     made.run()
-    assert made.whole
-    assert len(set(asked)) == len(asked) == made.asked
+    assert made.complete
+    assert len(set(asked)) == len(asked) == made.evaluations
     assert sizes == sorted(set(sizes), reverse=True)
 
 
@@ -147,7 +147,7 @@ def test_a_spent_budget_leaves_the_best_so_far(budget: int) -> None:
     best = made.run()
     assert best is made.best
     assert runs == budget
-    assert not made.whole
+    assert not made.complete
     assert wanted <= set(ids(best))
     assert len(best.faults) <= (18 if budget < 2 else 17)
 
@@ -155,22 +155,22 @@ def test_a_spent_budget_leaves_the_best_so_far(budget: int) -> None:
 def test_two_related_faults_of_eighteen_are_found_in_a_few_dozen_runs() -> None:
     found = search(case_of(18), lambda case: {"f4", "f11"} <= set(ids(case)))
     assert ids(found.best) == ["f4", "f11"]
-    assert found.asked < 100
+    assert found.evaluations < 100
 
 
 def test_what_may_be_asked_next_is_foreseen_in_its_order() -> None:
-    foreseen: list[bytes] = []
+    prefetched: list[bytes] = []
     asked: list[bytes] = []
 
     def fails(case: Case) -> Seeds:
         asked.append(case.key())
-        assert case.key() == foreseen.pop(0)
+        assert case.key() == prefetched.pop(0)
         return case.seeds if {"f4", "f11"} <= set(ids(case)) else ()
 
     def prefetch(cases: Sequence[Case]) -> None:
-        foreseen[:] = [case.key() for case in cases]
+        prefetched[:] = [case.key() for case in cases]
 
-    Search(case_of(18), fails, prefetch=foresee).run()
+    Search(case_of(18), fails, prefetch=prefetch).run()
     assert asked
 
 

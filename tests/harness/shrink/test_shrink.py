@@ -162,7 +162,7 @@ def test_a_budget_that_ends_before_the_first_step_keeps_the_case_that_was_found(
 ) -> None:
     said: list[str] = []
     done = shrink(run, tmp_path / "small", runs_max=runs_max, log=said.append)
-    assert (done.promise, done.runs, done.whole, done.interrupted) == (PROMISE, runs_max, False, False)
+    assert (done.promise, done.runs, done.complete, done.interrupted) == (PROMISE, runs_max, False, False)
     assert done.faults == done.faults_before
     assert done.test.exists()
     assert said[-1].endswith("the budget is spent")
@@ -197,7 +197,7 @@ def test_interrupted_it_keeps_the_best_so_far(number: signal.Signals, run: Path,
     assert shrinking.returncode == 255, err
     told = json.loads(out)
     assert told["interrupted"]
-    assert not told["whole"]
+    assert not told["complete"]
     assert told["faults"] < told["faults_before"]
     assert PROMISE in {violation.promise for violation in check(small).violations}
     assert Path(told["test"]).exists()

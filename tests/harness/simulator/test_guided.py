@@ -165,7 +165,7 @@ def test_a_search_in_slices_is_the_same_as_in_one_piece(monkeypatch: pytest.Monk
     while slices[-1].paused is not None:
         slices.append(run_batch(batch._replace(paused=slices[-1].paused)))
     assert len(slices) > 8
-    assert slices[-1].ended == whole.ended
+    assert slices[-1].results == whole.results
     assert sum((Counter(done.reached) for done in slices), Counter()) == whole.reached
 
 
@@ -214,7 +214,7 @@ def test_a_seed_ends_as_the_worst_run_of_its_search(
     monkeypatch.setattr(
         search, "GuidedSearch", lambda base: [(RunRecipe(n, 3), real[v]) for n, v in enumerate(verdicts)]
     )
-    [ended] = run_batch(Batch(SweepSpec(3, guided=True), (9,))).ended
+    [ended] = run_batch(Batch(SweepSpec(3, guided=True), (9,))).results
     assert (ended.seed, ended.valid, ended.runs) == (9, ends_as, runs)
     assert (ended.recipe and ended.recipe.seed) == decided_by
 
@@ -229,7 +229,7 @@ def test_a_rare_bug_is_found_and_its_folder_repeats_it_byte_for_byte(
     assert simulate(*words, "--jobs", 1, "--no-explain", "--json", "--results", tmp_path) == 1
     result = json.loads(capsys.readouterr().out)
     [failing] = result["failing"]
-    assert (failing["broken"], result["troubles"]) == (["durability"], [])
+    assert (failing["broken"], result["problems"]) == (["durability"], [])
     assert result["runs"] > search.DRAWN_FIRST
     found = Path(failing["run"])
     assert len(schedules.load(found / "schedule.json").faults) <= mutation.FAULTS_MAX

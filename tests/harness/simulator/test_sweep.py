@@ -39,7 +39,7 @@ def counted(monkeypatch: pytest.MonkeyPatch) -> Counter[int]:
 
     def watched(tally: SweepTally, batch: Batch, done: BatchResult) -> None:
         if not batch.canary:
-            seen.update(ended.seed for ended in done.ended)
+            seen.update(ended.seed for ended in done.results)
         add(tally, batch, done)
 
     monkeypatch.setattr(SweepTally, "add", watched)
@@ -95,8 +95,8 @@ def test_a_simulator_that_raises_names_its_seed_and_loses_no_other(monkeypatch: 
 
     monkeypatch.setattr("onethrone.harness.simulator.branching.simulate", breaks)
     done = sweep.run_batch(Batch(SPEC, (1, 2)))
-    assert [(ended.seed, ended.valid) for ended in done.ended] == [(1, "unknown"), (2, "unknown")]
-    assert all("ZeroDivisionError" in ended.failures[0] for ended in done.ended)
+    assert [(ended.seed, ended.valid) for ended in done.results] == [(1, "unknown"), (2, "unknown")]
+    assert all("ZeroDivisionError" in ended.failures[0] for ended in done.results)
 
 
 def quick(batch: Batch) -> BatchResult:
@@ -184,7 +184,7 @@ def test_invalid_beats_unknown_beats_valid_and_nothing_is_unknown(valids: tuple[
 
 def test_a_trouble_makes_a_valid_campaign_unknown_and_an_invalid_one_stays_invalid() -> None:
     for valid, verdict in ((True, "unknown"), (False, False)):
-        tally = SweepTally(troubles=["the harness is blind"])
+        tally = SweepTally(problems=["the harness is blind"])
         tally.add(Batch(SPEC, (0,)), _done(valid))
         assert tally.valid == verdict
 
