@@ -26,8 +26,8 @@ run: $(RUNTIME) host-packages ## A minute of chaos on five real hosts
 EXTRA := browser or compiler or containers or pypi or pypy or shells or slow or sudo or system
 ON_REQUEST := attach or benchmark or long_journey or vms
 
-test: check host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
-	@$(MAKE) pytest MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
+test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
+	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
 test-all: test ## That, and the slow tests, real systems, the browser, containers and the compiled build
 	@$(MAKE) test-packages

@@ -2,7 +2,7 @@
 
     python -m tests.stalls [--runs N] [--labs N] [--hosts n1,n2] [CASE ...]
 
-Stalls this short must neither hide a planted bug nor get a correct system accused.  A stall stops the injector and the
+Stalls this short must neither hide a planted bug nor make a correct system invalid.  A stall stops the injector and the
 server alike.  The command prints a table, and exits with 1 if any run has the wrong verdict.
 """
 
@@ -34,9 +34,9 @@ PROGRAMS = ("python", "java", "etcd")
 DEADLINE_S = 600
 
 KILL = Fault("f1", "kill", at_s=2.0, for_s=3.0, targets="leader")
-CUT = Fault("f2", "partition", at_s=12.0, targets="leader", shape="isolate")
-SCHEDULE = Schedule(1, 3, duration_s=44.0, calm_s=1.0, majority_at_s=12.5, everyone_at_s=32.0, faults=(KILL, CUT))
-"""The cut lasts 20 s, about twice the longest bound.  There is no pause, which the end of a stall would undo."""
+PARTITION = Fault("f2", "partition", at_s=12.0, targets="leader", shape="isolate")
+SCHEDULE = Schedule(1, 3, duration_s=44.0, calm_s=1.0, majority_at_s=12.5, everyone_at_s=32.0, faults=(KILL, PARTITION))
+"""The partition lasts 20 s, about twice the longest bound.  There is no pause, which the end of a stall would undo."""
 
 
 class Case(NamedTuple):
@@ -104,13 +104,15 @@ def run(name: str, seed: int, hosts: Sequence[str], results: Path) -> Row:
         command += ["--results", str(results / f"{name}-{seed}")]
         stalls = stalling.submit(stall_until, done, [lab.pids[host] for host in hosts])
         try:
-            ended = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+            process = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
         finally:
             done.set()
         count = stalls.result()
-    if ended.returncode not in (0, 1, 2):
-        return Row(name, count, False, f"exit code {ended.returncode}: {ended.stderr.strip() or ended.stdout.strip()}")
-    verdict = check(Path(json.loads(ended.stdout)["run"]))
+    if process.returncode not in (0, 1, 2):
+        return Row(
+            name, count, False, f"exit code {process.returncode}: {process.stderr.strip() or process.stdout.strip()}"
+        )
+    verdict = check(Path(json.loads(process.stdout)["run"]))
     right = case.breaks in verdict.broken if case.breaks else verdict.valid is not False
     return Row(name, count, right and count > 0, verdict.summary)
 

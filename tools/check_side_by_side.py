@@ -14,10 +14,10 @@ from pathlib import Path
 CHILD = """
 import os, sys, time
 os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
-began = time.process_time()
+start = time.process_time()
 from onethrone.checker.verdict import check
 check(sys.argv[1])
-print(time.process_time() - began)
+print(time.process_time() - start)
 """
 DEADLINE_S = 3600
 

@@ -46,9 +46,9 @@ if draws:  # all at once: a seed that was just run is faster the second time
 for line in sys.stdin:
     seed = int(line)
     schedule = load(folder / f"{seed}.json")
-    began = time.process_time()
+    start = time.process_time()
     run = simulate(seed, schedule=schedule)
-    print(time.process_time() - began, run.seconds, run.steps, flush=True)
+    print(time.process_time() - start, run.seconds, run.steps, flush=True)
 """
 
 
@@ -59,15 +59,15 @@ def simulated(process: subprocess.Popen[str], seed: int) -> tuple[float, ...]:
     with contextlib.suppress(BrokenPipeError):  # it has ended, with a reason
         process.stdin.write(f"{seed}\n")
         process.stdin.flush()
-    said = process.stdout.readline().split()
-    if not said:
+    figures = process.stdout.readline().split()
+    if not figures:
         sys.exit(f"seed {seed} was not simulated: see above")
-    return tuple(map(float, said))
+    return tuple(map(float, figures))
 
 
 def python_of(root: str) -> str:
-    own = Path(root).resolve() / ".venv" / "bin" / "python"
-    return str(own) if own.exists() else sys.executable
+    python = Path(root).resolve() / ".venv" / "bin" / "python"
+    return str(python) if python.exists() else sys.executable
 
 
 def main(before: str, after: str, seeds: int = 40, rounds: int = 5) -> None:
@@ -83,7 +83,9 @@ def main(before: str, after: str, seeds: int = 40, rounds: int = 5) -> None:
         }  # fmt: skip
         for seed in [*range(seeds)] * rounds:
             for root, process in processes.items():
-                totals[root] = [total + one for total, one in zip(totals[root], simulated(process, seed), strict=True)]
+                totals[root] = [
+                    total + figure for total, figure in zip(totals[root], simulated(process, seed), strict=True)
+                ]
         for process in processes.values():
             process.communicate(timeout=60)
     for root, (core_s, seconds, steps) in totals.items():

@@ -2,7 +2,7 @@
 
     python -m tests.findings [--runs N] [NAME ...]
 
-A finding NAME is a plan, NAME.toml, a schedule, NAME.json, and a function here that knows it in a run's verdict.
+A finding NAME is a plan, NAME.toml, a schedule, NAME.json, and a function here that recognizes it in a run's verdict.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ DEADLINE_S = 600
 
 def p4394(verdict: Verdict) -> bool:
     """Synchronization failed, and the log on some server's disk is out of order."""
-    found = {one.signature for one in verdict.reported_errors}
-    return {"NullPointerException in Learner.syncWithLeader", OUT_OF_ORDER} <= found
+    signatures = {error.signature for error in verdict.reported_errors}
+    return {"NullPointerException in Learner.syncWithLeader", OUT_OF_ORDER} <= signatures
 
 
 def backoff(verdict: Verdict) -> bool:
@@ -67,16 +67,16 @@ FINDINGS: dict[str, Callable[[Verdict], bool]] = {
 
 def run(name: str, results: Path) -> Verdict:
     """One run of a finding's schedule."""
-    words = ["--plan", f"{HERE / name}.toml", "--schedule", f"{HERE / name}.json", "--results", str(results)]
-    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--quiet", *words]
+    arguments = ["--plan", f"{HERE / name}.toml", "--schedule", f"{HERE / name}.json", "--results", str(results)]
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--quiet", *arguments]
     subprocess.run(command, timeout=DEADLINE_S, check=False)
     return check(results / name / "latest")
 
 
-def note(page: str, name: str, shown: int, runs: int, today: str) -> str:
+def note(page: str, name: str, reproduced: int, runs: int, today: str) -> str:
     """The page with the result in the row of this finding: its last two cells are how often, and when."""
     row = re.compile(rf"^(\|.*findings/{name}\.json.*)\|[^|]*\|[^|]*\|$", re.MULTILINE)
-    changed, rows = row.subn(rf"\1| {shown} of {runs} | {today} |", page)
+    changed, rows = row.subn(rf"\1| {reproduced} of {runs} | {today} |", page)
     if rows != 1:
         sys.exit(f"{PAGE}: there is not one row of {name}")
     return changed
@@ -87,12 +87,12 @@ def main() -> None:
     parser.add_argument("names", nargs="*", default=list(FINDINGS), help="findings; all of them by default")
     parser.add_argument("--runs", type=int, default=3, help="runs of each")
     parser.add_argument("--results", type=Path, default=Path("build/findings"))
-    given = parser.parse_args()
-    for name in given.names:
-        shown = sum(FINDINGS[name](run(name, given.results)) for _ in range(given.runs))
+    options = parser.parse_args()
+    for name in options.names:
+        reproduced = sum(FINDINGS[name](run(name, options.results)) for _ in range(options.runs))
         today = datetime.now(UTC).strftime("%Y-%m-%d")
-        PAGE.write_text(note(PAGE.read_text(encoding="utf-8"), name, shown, given.runs, today), encoding="utf-8")
-        print(f"{name}: {shown} of {given.runs} runs")
+        PAGE.write_text(note(PAGE.read_text(encoding="utf-8"), name, reproduced, options.runs, today), encoding="utf-8")
+        print(f"{name}: {reproduced} of {options.runs} runs")
 
 
 if __name__ == "__main__":

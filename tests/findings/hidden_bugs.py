@@ -17,11 +17,11 @@ from onethrone.node.wire.messages import Notification
 class CountsOldVotes(Server):
     """Votes of earlier rounds count as if they were of this one (ktoso/akka-raft#45, xnnyygn/xraft#33)."""
 
-    bitten = 0
+    triggered = 0
     """Steps in which the bug made a difference."""
 
     def on_looking_vote(self, sid: int, n: Notification) -> None:
-        CountsOldVotes.bitten += n.round < self.round
+        CountsOldVotes.triggered += n.round < self.round
         as_of_now = Notification(n.state, n.leader, n.zxid, max(n.round, self.round), n.peer_epoch, n.version, n.config)
         super().on_looking_vote(sid, as_of_now)
 
@@ -29,10 +29,10 @@ class CountsOldVotes(Server):
 class JoinsForItself(Server):
     """A server that joins a higher round stands for itself, and drops the vote that it heard (ZOOKEEPER-275)."""
 
-    bitten = 0
+    triggered = 0
 
     def join_round(self, heard: Vote) -> None:
-        JoinsForItself.bitten += self.better(heard, self.initial_proposal())
+        JoinsForItself.triggered += self.better(heard, self.initial_proposal())
         super().join_round(Vote(self.sid, -1, heard.round, -1))
 
 
@@ -50,7 +50,7 @@ EXPLORED: list[tuple[Hidden, ExplorationBounds, int | None]] = [
 
 def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int | None) -> Exploration:
     """Raises AssertionError if a promise is broken, or if the bug never made a difference."""
-    bug.bitten = 0
+    bug.triggered = 0
     search = Exploration(StateSpace(bounds, bug))
     search.run(
         lambda transition: PathRunner(search.space, None).run_path(transition).valid is False, lambda: True, reorderings
@@ -58,11 +58,11 @@ def explored(bug: Hidden, bounds: ExplorationBounds, reorderings: int | None) ->
     assert search.counterexample is None
     assert search.longest_ms <= CONVERGENCE_MS
     assert search.settled
-    assert bug.bitten, "these bounds do not reach the bug"
+    assert bug.triggered, "these bounds do not reach the bug"
     return search
 
 
 if __name__ == "__main__":
-    for hidden, within, late in EXPLORED:
-        done = explored(hidden, within, late)
-        print(f"{hidden.__name__}, {within}, reorderings={late}: {done.states:,} states, {done.longest_ms:,} ms")
+    for hidden, bounds, reorderings in EXPLORED:
+        result = explored(hidden, bounds, reorderings)
+        print(f"{hidden.__name__}, {bounds}, {reorderings=}: {result.states:,} states, {result.longest_ms:,} ms")

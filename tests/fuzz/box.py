@@ -13,7 +13,6 @@ from tests.fuzz.mutations import LARGE_BYTES, NUMBERS, WORDS, by_bytes, mutated
 
 STARTED = 97
 """The exit code where a command's checks have ended, and a run, a campaign or a search would begin."""
-HERE = Path(__file__).parents[1]
 NODE_S = 0.3
 """A server that has not refused its input by then is stopped."""
 
@@ -42,23 +41,23 @@ class Box:
 
     def __init__(self, rng: Random, folder: Path, corpus: Corpus) -> None:
         self.rng, self.folder, self.corpus = rng, folder, corpus
-        self._here = Path.cwd()
-        self._said_at = 0
+        self._previous_directory = Path.cwd()
+        self._stderr_offset = 0
 
     def __enter__(self) -> Box:
         shutil.rmtree(self.folder, ignore_errors=True)
         self.folder.mkdir()
         os.chdir(self.folder)
-        self._said_at = self.corpus.stderr.stat().st_size
+        self._stderr_offset = self.corpus.stderr.stat().st_size
         return self
 
     def __exit__(self, *_: object) -> None:
-        os.chdir(self._here)
+        os.chdir(self._previous_directory)
 
-    def said(self) -> str:
+    def stderr(self) -> str:
         """What was written to descriptor 2."""
         with self.corpus.stderr.open("rb") as file:
-            file.seek(self._said_at)
+            file.seek(self._stderr_offset)
             return file.read(1 << 20).decode("utf-8", "replace")
 
     def write(self, name: str, data: bytes) -> str:
@@ -84,24 +83,24 @@ class Box:
                 data = mutated(self.rng, data, grammar)
         return data
 
-    def options(self, known: dict[str, list[str] | None], most: int = 3) -> list[str]:
-        """Some options: with values that are right, and with others."""
-        words = []
-        for name in self.rng.sample(sorted(known), min(len(known), self.rng.randrange(most + 1))):
-            values = known[name]
+    def options(self, choices: dict[str, list[str] | None], at_most: int = 3) -> list[str]:
+        """Some of these options, with valid and invalid values."""
+        arguments = []
+        for name in self.rng.sample(sorted(choices), min(len(choices), self.rng.randrange(at_most + 1))):
+            values = choices[name]
             if values is None:
-                words.append(name)
+                arguments.append(name)
             else:
-                right = values and self.rng.randrange(2)
-                text = self.rng.choice(values) if right else self.word()
-                if not right and values and self.rng.randrange(3) == 0:
+                valid = values and self.rng.randrange(2)
+                text = self.rng.choice(values) if valid else self.word()
+                if not valid and values and self.rng.randrange(3) == 0:
                     text = (
                         by_bytes(self.rng, self.rng.choice(values).encode())
                         .replace(b"\0", b"")
                         .decode("utf-8", "replace")
                     )
-                words.append(f"{name}={text}")
-        return words
+                arguments.append(f"{name}={text}")
+        return arguments
 
 
 def isolated() -> bool:

@@ -6,8 +6,8 @@
 Each case is drawn from the seed and its number: a command, its files and options, with mutations
 (`tests.fuzz.mutations`).  `--first N --count 1` repeats case N.  The rules that every case is held to:
 
-1.  The exit code is 0, 1 or 2 where the input is still right, and 254 where it is wrong; never 255.
-2.  An error is said in words: no traceback, no name of an exception, no control character, no line over a page's width.
+1.  The exit code is 0, 1 or 2 if the input is still valid, and 254 if it is not; never 255.
+2.  An error is a plain sentence: no traceback, no name of an exception, no control character, no line over a page's width.
 3.  A case takes at most `CPU_S` of processor time, and the process at most `MEMORY_BYTES`.
 
 Nothing is run for long: what would make hosts, runs or campaigns ends where its checks end (`STARTED`).  Options that
@@ -61,11 +61,11 @@ class TooLong(BaseException):
     """The case has used up its time."""
 
 
-class Ended(NamedTuple):
+class CaseResult(NamedTuple):
     """How a case ended."""
 
     target: str
-    words: list[str]
+    argv: list[str]
     code: int | None
     stdout: str
     stderr: str
@@ -76,29 +76,29 @@ class Ended(NamedTuple):
     def problem(self) -> str:
         """What is wrong with it; empty where nothing is."""
         if isinstance(self.error, TooLong):
-            return f"over {CPU_S} s: {_place(self.error)}"
+            return f"over {CPU_S} s: {_location(self.error)}"
         if self.code not in ((0, 14, 254) if self.target == "node" else (0, 1, 2, 254, STARTED)):
-            why = _place(self.error) if self.error else self.stderr.strip()[-300:]
+            why = _location(self.error) if self.error else self.stderr.strip()[-300:]
             return f"exit code {self.code}: {type(self.error).__name__}: {why}"
         if self.memory_bytes > MEMORY_BYTES:
             return "more than 500 MB"
-        said = self.stdout + self.stderr
-        if "Traceback (most" in said:
-            return f"a traceback: {said[said.index('Traceback') :][-300:]}"
-        if self.code == 254 and not said.strip():  # `replay` prints what is damaged beside what is not
-            return "254 without a word"
-        if found := _CONTROL.search(said):
-            return f"the control character {found[0]!r}"
+        output = self.stdout + self.stderr
+        if "Traceback (most" in output:
+            return f"a traceback: {output[output.index('Traceback') :][-300:]}"
+        if self.code == 254 and not output.strip():  # `replay` prints what is damaged beside what is not
+            return "254 without a message"
+        if match := _CONTROL.search(output):
+            return f"the control character {match[0]!r}"
         if self.code == 254:
             lines = self.stderr.splitlines()
-            if found := _RAW.search(self.stderr):
-                return f"raw words: {found[0]}: {self.stderr.strip()[max(0, found.start() - 80) : found.end() + 80]}"
+            if match := _RAW.search(self.stderr):
+                return f"raw error: {match[0]}: {self.stderr.strip()[max(0, match.start() - 80) : match.end() + 80]}"
             if len(lines) > LINES_MAX or max(map(len, lines), default=0) > LINE_MAX:
                 return f"{len(lines)} lines, the longest of {max(map(len, lines))} characters"
         return ""
 
 
-def _place(error: BaseException) -> str:
+def _location(error: BaseException) -> str:
     """Where in our code it was raised."""
     frames = [f for f in traceback.extract_tb(error.__traceback__) if "/tests/" not in f.filename]
     ours = [
@@ -114,34 +114,34 @@ def _alarm(number: int, frame: FrameType | None) -> NoReturn:
 
 def _peak_bytes() -> int:
     text = Path("/proc/self/status").read_text()
-    found = re.search(r"VmHWM:\s+([0-9]+)", text)
-    assert found
-    return int(found[1]) << 10
+    match = re.search(r"VmHWM:\s+([0-9]+)", text)
+    assert match
+    return int(match[1]) << 10
 
 
-def ended(name: str, box: Box) -> Ended:
-    """Draws the case and carries it out."""
+def run_case(name: str, box: Box) -> CaseResult:
+    """Draws the case and runs it."""
     from onethrone.harness.cli import onethrone
 
     out, err = (io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True) for _ in range(2))
     raised: list[BaseException] = []
     explained = onethrone._explained
 
-    def noted(error: BaseException) -> tuple[int, str]:
+    def record_error(error: BaseException) -> tuple[int, str]:
         raised.append(error)
         return explained(error)
 
-    words = TARGETS[name].draw(box)
+    argv = TARGETS[name].draw(box)
     Path("/proc/self/clear_refs").write_text("5")
-    began = time.process_time()
+    start = time.process_time()
     code: int | None = None
     old = sys.stdout, sys.stderr
-    onethrone._explained = noted
+    onethrone._explained = record_error
     try:
         sys.stdout, sys.stderr = out, err
         signal.setitimer(signal.ITIMER_PROF, CPU_S)
         signal.setitimer(signal.ITIMER_REAL, WALL_S)
-        code = TARGETS[name].run(words, box)
+        code = TARGETS[name].run(argv, box)
     except SystemExit as stop:
         code = stop.code if isinstance(stop.code, int) else 255
     except BaseException as failure:  # noqa: BLE001 - it is the finding
@@ -151,11 +151,11 @@ def ended(name: str, box: Box) -> Ended:
         signal.setitimer(signal.ITIMER_REAL, 0)
         sys.stdout, sys.stderr = old
         onethrone._explained = explained
-    took, peak = time.process_time() - began, _peak_bytes()
+    took, peak = time.process_time() - start, _peak_bytes()
     long = next((error for error in raised if isinstance(error, TooLong)), None)
     error = long or (raised[-1] if raised else None)
     stdout, stderr = (file.buffer.getvalue().decode("utf-8", "replace") for file in (out, err))
-    return Ended(name, words, code, stdout, stderr + box.said(), error, took, peak)
+    return CaseResult(name, argv, code, stdout, stderr + box.stderr(), error, took, peak)
 
 
 @contextlib.contextmanager
@@ -172,8 +172,8 @@ def limits() -> Iterator[None]:
         signal.signal(signal.SIGALRM, old[1])
 
 
-def cases(seed: int, numbers: range, names: list[str], folder: Path) -> Generator[tuple[int, Ended], None, None]:
-    """The cases with these numbers, carried out one after the other in `folder`."""
+def cases(seed: int, numbers: range, names: list[str], folder: Path) -> Generator[tuple[int, CaseResult], None, None]:
+    """The cases with these numbers, run one after the other in `folder`."""
     weights = [TARGETS[name].weight for name in names]
     with prepared(folder) as corpus, limits():
         for number in numbers:
@@ -181,12 +181,12 @@ def cases(seed: int, numbers: range, names: list[str], folder: Path) -> Generato
             (name,) = rng.choices(names, weights)
             box = Box(rng, folder / "box", corpus)
             with box:
-                yield number, ended(name, box)
+                yield number, run_case(name, box)
 
 
 def _kind(target: str, problem: str) -> str:
     """What problems of one cause have in common."""
-    if problem.startswith("raw words"):
+    if problem.startswith("raw error"):
         return f"{target}: " + " ".join(problem.split(":")[:2])
     if problem.startswith("exit code"):
         where = problem.split(" < ", maxsplit=1)[0]
@@ -210,11 +210,11 @@ def main() -> int:
     slowest: dict[str, float] = {}
     folder = Path(tempfile.mkdtemp(prefix="fuzz-", dir="/dev/shm"))  # on a disk, rmdir took an eighth of the time
     try:
-        found = cases(
+        results = cases(
             options.seed, range(options.first, options.first + options.count), options.only.split(","), folder
         )
-        with contextlib.closing(found):  # or its server is shut down when its thread is gone, which never ends
-            for number, case in found:
+        with contextlib.closing(results):  # or its server is shut down when its thread is gone, which never ends
+            for number, case in results:
                 count[case.target, case.code] += 1
                 spent[case.target] += int(case.cpu_s * 1e6)
                 slowest[case.target] = max(slowest.get(case.target, 0), case.cpu_s)
@@ -224,7 +224,7 @@ def main() -> int:
                     kind = _kind(case.target, problem)
                     seen[kind] += 1
                     if seen[kind] <= 2:
-                        print(f"#{number} {case.target} {' '.join(case.words)[:300]!r}\n    {problem}", flush=True)
+                        print(f"#{number} {case.target} {' '.join(case.argv)[:300]!r}\n    {problem}", flush=True)
                         if keep and seen[kind] == 1:
                             shutil.copytree(folder / "box", keep / str(number), symlinks=True, dirs_exist_ok=True)
     finally:

@@ -88,7 +88,7 @@ def encoded(text: str) -> bytes:
 
 
 class Raw:
-    """A piece of text that stands in JSON as it is: what `json.dumps` would not write."""
+    """A piece of text that goes into JSON verbatim: what `json.dumps` would not write."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -99,78 +99,78 @@ class Raw:
 
 def value(rng: Random) -> Any:
     """A hostile value of any type."""
-    which = rng.randrange(12)
-    if which < 4:
+    choice = rng.randrange(12)
+    if choice < 4:
         return Raw(rng.choice(NUMBERS))
-    if which < 7:
+    if choice < 7:
         return rng.choice(WORDS)
-    if which == 7:
+    if choice == 7:
         return rng.choice((None, True, False, 0, 1, -1, 2**31, 2**53, 2**63 - 1, -(2**63), 2**64 - 1))
-    if which == 8:
+    if choice == 8:
         return rng.choice(
             ([], {}, [[]], [{}], {"": ""}, {"a": None}, [None], ["n1"], ["n1", "n1"], {"n1": 1}, [1, 2, 3])
         )
-    if which == 9:
+    if choice == 9:
         depth = rng.choice(DEPTHS)
         return Raw(rng.choice(("[" * depth + "]" * depth, '{"a":' * depth + "1" + "}" * depth, "[" * depth)))
-    if which == 10:
+    if choice == 10:
         return [rng.choice((0, "n1", None, [], {}, 1.5, "x" * 99))] * rng.choice((1, 2, 50, 1000, 20_000))
     return {f"k{number}": rng.choice((0, "", None)) for number in range(rng.choice((1, 20, 5000)))}
 
 
 def dumped(data: Any) -> bytes:
-    """JSON in which `Raw` stands as it is."""
+    """JSON with each `Raw` verbatim."""
     raws: list[str] = []
 
-    def default(what: Any) -> str:
-        assert isinstance(what, Raw)
-        raws.append(what.text)
+    def default(raw: Any) -> str:
+        assert isinstance(raw, Raw)
+        raws.append(raw.text)
         return f"\x01raw{len(raws) - 1}\x01"
 
     text = json.dumps(data, default=default, separators=(",", ":"), ensure_ascii=bool(len(str(type(data))) % 2))
     return encoded(re.sub(r'"\\u0001raw([0-9]+)\\u0001"', lambda match: raws[int(match[1])], text))
 
 
-def places(data: Any, found: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
+def fields_of(data: Any, fields: list[tuple[Any, Any]]) -> list[tuple[Any, Any]]:
     """Every field of a JSON value, as its container and its key there."""
     for key, inner in data.items() if isinstance(data, dict) else enumerate(data):
-        found.append((data, key))
+        fields.append((data, key))
         if isinstance(inner, dict | list):
-            places(inner, found)
-    return found
+            fields_of(inner, fields)
+    return fields
 
 
 def field_changed(rng: Random, data: Any) -> Any:
     """The JSON value `data`, with one field changed in place."""
-    found = places(data, []) if isinstance(data, dict | list) else []
-    if not found:
+    fields = fields_of(data, []) if isinstance(data, dict | list) else []
+    if not fields:
         return value(rng)
-    inside, key = rng.choice(found)
-    which = rng.randrange(9)
-    if which == 0:
-        del inside[key]
-    elif which == 1:  # the value of another field
-        other, there = rng.choice(found)
-        inside[key] = json.loads(json.dumps(other[there]))
-    elif which == 2:  # another type of the same value
-        was = inside[key]
+    container, key = rng.choice(fields)
+    choice = rng.randrange(9)
+    if choice == 0:
+        del container[key]
+    elif choice == 1:  # the value of another field
+        other, other_key = rng.choice(fields)
+        container[key] = json.loads(json.dumps(other[other_key]))
+    elif choice == 2:  # another type of the same value
+        old = container[key]
         changes: tuple[Callable[[], Any], ...] = (
-            lambda: str(was),
-            lambda: [was],
-            lambda: {"value": was},
-            lambda: float(was) if isinstance(was, int) else was,
-            lambda: -was if isinstance(was, int | float) else None,
-            lambda: was + 1 if isinstance(was, int | float) else list(was) if isinstance(was, str | dict) else was,
+            lambda: str(old),
+            lambda: [old],
+            lambda: {"value": old},
+            lambda: float(old) if isinstance(old, int) else old,
+            lambda: -old if isinstance(old, int | float) else None,
+            lambda: old + 1 if isinstance(old, int | float) else list(old) if isinstance(old, str | dict) else old,
         )
-        inside[key] = rng.choice(changes)()
-    elif which == 3 and isinstance(inside, dict):
-        inside[rng.choice([*WORDS, *inside])] = inside.pop(key)
-    elif which == 4 and isinstance(inside, dict):
-        inside[rng.choice(WORDS)] = value(rng)
-    elif which == 5 and isinstance(inside, list):
-        inside.extend([inside[key]] * rng.choice((1, 2, 300)))
+        container[key] = rng.choice(changes)()
+    elif choice == 3 and isinstance(container, dict):
+        container[rng.choice([*WORDS, *container])] = container.pop(key)
+    elif choice == 4 and isinstance(container, dict):
+        container[rng.choice(WORDS)] = value(rng)
+    elif choice == 5 and isinstance(container, list):
+        container.extend([container[key]] * rng.choice((1, 2, 300)))
     else:
-        inside[key] = value(rng)
+        container[key] = value(rng)
     return data
 
 
@@ -179,17 +179,17 @@ def by_fields(rng: Random, data: bytes, grammar: str) -> bytes:
     lines = data.splitlines(keepends=True) if grammar == "jsonl" else [data]
     number = rng.randrange(min(len(lines), rng.choice((1, 5, 100_000)))) if lines else 0
     try:
-        read = json.loads(lines[number])
+        document = json.loads(lines[number])
     except (ValueError, IndexError, RecursionError):
         return by_tokens(rng, data)
     for _ in range(rng.choice((1, 1, 1, 2, 4))):
         try:
-            read = field_changed(rng, read)
+            document = field_changed(rng, document)
         except (TypeError, ValueError, OverflowError):
             continue
-        if not isinstance(read, dict | list):
+        if not isinstance(document, dict | list):
             break
-    lines[number] = dumped(read) + b"\n"
+    lines[number] = dumped(document) + b"\n"
     return b"".join(lines)
 
 
@@ -201,16 +201,16 @@ def by_tokens(rng: Random, data: bytes) -> bytes:
         return encoded(rng.choice(WORDS))
     for _ in range(rng.choice((1, 1, 2, 5))):
         at, other = rng.randrange(len(tokens)), rng.randrange(len(tokens))
-        which = rng.randrange(6)
-        if which == 0:
+        choice = rng.randrange(6)
+        if choice == 0:
             tokens[at] = b""
-        elif which == 1:
+        elif choice == 1:
             tokens[at] *= rng.choice((2, 3, 200))
-        elif which == 2:
+        elif choice == 2:
             tokens[at], tokens[other] = tokens[other], tokens[at]
-        elif which == 3:
+        elif choice == 3:
             tokens[at] = tokens[other]
-        elif tokens[at][:1].isdigit() or (which == 4 and rng.randrange(2)):
+        elif tokens[at][:1].isdigit() or (choice == 4 and rng.randrange(2)):
             tokens[at] = encoded(rng.choice(NUMBERS))
         else:
             quote = b'"' if tokens[at][:1] == b'"' else b""
@@ -224,18 +224,18 @@ def by_bytes(rng: Random, data: bytes) -> bytes:
     for _ in range(rng.choice((1, 1, 2, 8, 40))):
         at = rng.randrange(len(out) + 1)
         length = rng.choice((1, 1, 2, 4, 8, 60))
-        which = rng.randrange(7)
-        if which == 0 and at < len(out):
+        choice = rng.randrange(7)
+        if choice == 0 and at < len(out):
             out[at] ^= 1 << rng.randrange(8)
-        elif which == 1 and at < len(out):
+        elif choice == 1 and at < len(out):
             out[at] = rng.choice(b"\0\n\r\t \"'\\{}[],:=#\x1b\x7f\x80\xc0\xff0-")
-        elif which == 2:
+        elif choice == 2:
             out[at:at] = rng.randbytes(length)
-        elif which == 3:
+        elif choice == 3:
             del out[at : at + length]
-        elif which == 4:
+        elif choice == 4:
             out[at:at] = out[at : at + length * 8]
-        elif which == 5 and rng.randrange(4) == 0:
+        elif choice == 5 and rng.randrange(4) == 0:
             del out[at:]
         else:
             out[at : at + length] = rng.choice((b"\xff\xfe", b"\xef\xbb\xbf", b"\0" * length, b"\xed\xa0\x80", b"\r\n"))
@@ -246,16 +246,16 @@ def by_lines(rng: Random, data: bytes) -> bytes:
     """Whole lines removed, repeated, exchanged."""
     lines = data.splitlines(keepends=True) or [b"\n"]
     at, other = rng.randrange(len(lines)), rng.randrange(len(lines))
-    which = rng.randrange(6)
-    if which == 0:
+    choice = rng.randrange(6)
+    if choice == 0:
         del lines[at : at + rng.choice((1, 1, 5, 1000))]
-    elif which == 1:
+    elif choice == 1:
         lines[at:at] = lines[other : other + rng.choice((1, 10))]
-    elif which == 2:
+    elif choice == 2:
         lines[at], lines[other] = lines[other], lines[at]
-    elif which == 3:
+    elif choice == 3:
         rng.shuffle(lines)
-    elif which == 4:
+    elif choice == 4:
         lines[at] = rng.choice(
             (b"\n", b" \n", b"{}\n", b"[]\n", b"null\n", b"0\n", b'""\n', b"\0\n", b"[[[[\n", b"[a]\n", b"\r")
         )
@@ -266,10 +266,10 @@ def by_lines(rng: Random, data: bytes) -> bytes:
 
 def by_size(rng: Random, data: bytes) -> bytes:
     """Nothing, or far more of it."""
-    which = rng.randrange(6)
-    if which < 3:
+    choice = rng.randrange(6)
+    if choice < 3:
         return rng.choice((b"", b"\n", b"\0", b" ", b"{}", b"[]", b"null", b"\xff", b"{", b"[", b'"'))
-    if which == 3:
+    if choice == 3:
         return data * (LARGE_BYTES // (8 * max(1, len(data))) + 1)
     depth = rng.choice(DEPTHS)
     return rng.choice(
@@ -285,14 +285,14 @@ def by_size(rng: Random, data: bytes) -> bytes:
 
 def mutated(rng: Random, data: bytes, grammar: str) -> bytes:
     """A variant of `data`."""
-    which = rng.randrange(20)
-    if grammar in ("json", "jsonl") and which < 11:
+    choice = rng.randrange(20)
+    if grammar in ("json", "jsonl") and choice < 11:
         with contextlib.suppress(RecursionError):  # an earlier mutation nested it too deeply
             return by_fields(rng, data, grammar)
-    if which < 13:
+    if choice < 13:
         return by_tokens(rng, data)
-    if which < 16:
+    if choice < 16:
         return by_bytes(rng, data)
-    if which < 19:
+    if choice < 19:
         return by_lines(rng, data)
     return by_size(rng, data)

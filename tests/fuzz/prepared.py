@@ -16,7 +16,8 @@ from unittest.mock import patch
 
 from tests.checker.random_histories import random_history
 from tests.fuzz import saved
-from tests.fuzz.box import HERE, NODE_S, STARTED, Corpus, isolated
+from tests.fuzz.box import NODE_S, STARTED, Corpus, isolated
+from tests.support.paths import TESTS
 
 RANDOM_HISTORIES = 40
 """Number of the referee's histories in the corpus.  They have kinds of op that the others lack."""
@@ -37,23 +38,23 @@ def prepared(folder: Path) -> Iterator[Corpus]:
     for path in (folder / "small").rglob("*.jsonl"):
         lines = path.read_bytes().splitlines(keepends=True)
         path.write_bytes(b"".join(lines[:60] + (lines[-12:] if path.name == "history.jsonl" else [])))
-    with tarfile.open(HERE / "compat/v0_1/results.tar.xz") as archive:
+    with tarfile.open(TESTS / "compat/v0_1/results.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has none
         archive.extractall(folder / "v0_1")
-    (night,) = (folder / "v0_1/results/night").glob("2*")
+    (old_campaign,) = (folder / "v0_1/results/night").glob("2*")
     campaign = folder / "campaign"
     campaign.mkdir()
-    for path in night.iterdir():
+    for path in old_campaign.iterdir():
         if path.is_file() and path.name not in ("report.html", ".lock"):  # cases must not share a lock
             shutil.copy(path, campaign)
     _prepare_node(folder / "node")
-    saved.prepare(folder / "saved", folder / "run", night)
+    saved.prepare(folder / "saved", folder / "run", old_campaign)
     stderr = folder / "stderr"
     old = os.dup(2)
     with stderr.open("ab") as file:
         os.dup2(file.fileno(), 2)
-    # What is said here is said there; what we say ourselves goes to standard output.
-    histories = sorted((HERE / "histories").glob("*.jsonl"))
+    # From here on, standard error goes to that file.  The fuzzer itself prints to standard output.
+    histories = sorted((TESTS / "histories").glob("*.jsonl"))
     for seed in range(RANDOM_HISTORIES):
         histories.append(folder / f"random-{seed}.jsonl")
         random_history(seed).write(histories[-1])
@@ -138,7 +139,7 @@ def _harmless(folder: Path) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         stack.enter_context(patch.dict(os.environ, XDG_CACHE_HOME=str(folder / "cache")))
         stack.enter_context(patch.object(subprocess.Popen, "__init__", forbidden))
-        for name, what in (
+        for name, replacement in (
             ("os.execv", forbidden),
             ("click.shell_completion.BashComplete._check_version", lambda shell: None),
             ("onethrone.harness.systems.nats.release._installed", lambda version: None),
@@ -154,7 +155,7 @@ def _harmless(folder: Path) -> Iterator[None]:
             ("onethrone.harness.systems.pypi._pip", started),
             ("onethrone.harness.systems.pypi.releases", lambda project: saved.RELEASES),
         ):
-            stack.enter_context(patch(name, what))
+            stack.enter_context(patch(name, replacement))
         yield
 
 
@@ -182,8 +183,8 @@ def _stopping() -> Iterator[None]:
 
     hosts_for = onethrone.harness.hosts.provision.registry.hosts_for
 
-    def hosts(spec: Any, *say: Any) -> Any:
-        return started() if spec.provisioned else hosts_for(spec, *say)
+    def hosts(spec: Any, *log: Any) -> Any:
+        return started() if spec.provisioned else hosts_for(spec, *log)
 
     command: Any = onethrone.harness.cli.simulate
     real = command.RunRecipe.run
@@ -213,7 +214,7 @@ def _stopping() -> Iterator[None]:
 
     begin = onethrone.node.agent.agent.Agent.begin
 
-    def begun(agent: Any) -> None:
+    def begin_and_stop(agent: Any) -> None:
         begin(agent)
         agent.stop(0, "it began")
 
@@ -225,14 +226,14 @@ def _stopping() -> Iterator[None]:
         serve_forever(server, poll_interval)
 
     with contextlib.ExitStack() as stack:
-        for where, name, what in (
+        for owner, name, replacement in (
             (onethrone.harness.runs.run._HostsRun, "carry_out", started),
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
             (onethrone.harness.serve.catalogue, "LOOK_AGAIN_S", 0),  # or pages show the files of an earlier case
             (onethrone.harness.serve.watching, "FOLLOWED_MAX", 0),
             (onethrone.harness.common.archive, "build", cache(onethrone.harness.common.archive.build)),
             (onethrone.harness.campaign.places, "check", started),
-            (onethrone.harness.cli.campaign, "_check_again", lambda plan, say: None),
+            (onethrone.harness.cli.campaign, "_check_again", lambda plan, log: None),
             (onethrone.harness.hosts.provision.registry, "hosts_for", hosts),
             (onethrone.harness.hosts.provision.registry, "up", started),
             (command.RunRecipe, "run", now_and_then),
@@ -245,7 +246,7 @@ def _stopping() -> Iterator[None]:
             (onethrone.node.agent.agent.Agent, "run", briefly),
             (onethrone.node.agent.agent.Agent, "listen", listening),
             (onethrone.node.agent.links.Links, "dial", lambda links, effect: None),
-            (onethrone.node.agent.agent.Agent, "begin", begun),
+            (onethrone.node.agent.agent.Agent, "begin", begin_and_stop),
         ):
-            stack.enter_context(patch.object(where, name, what))
+            stack.enter_context(patch.object(owner, name, replacement))
         yield

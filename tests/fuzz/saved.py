@@ -1,4 +1,4 @@
-"""Valid inputs that commands save and read again: a measurement, a bisection, an exploration, a night."""
+"""Valid inputs that commands save and read again: a measurement, a bisection, an exploration, a campaign."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ SUM = ".report/sum.json"
 _PLAN = Plan(name="1-onethrone", hosts=HostsPlan(make="lab:3"))
 
 
-def prepare(folder: Path, run: Path, night: Path) -> None:
+def prepare(folder: Path, run: Path, campaign: Path) -> None:
     """Makes them in `folder`, from the folders of a run and of a campaign."""
     _measurement(folder / "failover")
     _bisection(folder / "bisect", run)
     Exploration(StateSpace(ExplorationBounds(2, 0, 0, 1, 0), Server, "")).save(folder / "exploration")
     for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
         (folder / "night" / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(night / name, folder / "night" / name)
+        shutil.copy(campaign / name, folder / "night" / name)
     figures.read(folder / "night")  # it saves SUM
 
 
@@ -53,7 +53,7 @@ def _bisection(folder: Path, run: Path) -> None:
     shutil.copy(run / "schedule.json", folder)
     nemesis = msgspec.structs.replace(_PLAN.nemesis, schedule="schedule.json")
     (folder / "plan.toml").write_text(_PLAN.replace(system="pysyncobj", nemesis=nemesis).to_toml())
-    found = Bisection(
+    bisection = Bisection(
         onethrone="0.2.0",
         began="today",
         source="run",
@@ -66,4 +66,4 @@ def _bisection(folder: Path, run: Path) -> None:
             for name in RELEASES
         ],
     )
-    (folder / "bisect.json").write_bytes(msgspec.json.encode(found))
+    (folder / "bisect.json").write_bytes(msgspec.json.encode(bisection))

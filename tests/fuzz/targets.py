@@ -17,8 +17,9 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
-from tests.fuzz.box import HERE, SSH_CONFIG, STARTED, Box, isolated
+from tests.fuzz.box import SSH_CONFIG, STARTED, Box, isolated
 from tests.fuzz.mutations import NUMBERS, WORDS, by_bytes, encoded, mutated
+from tests.support.paths import TESTS
 
 
 class Target(NamedTuple):
@@ -27,11 +28,11 @@ class Target(NamedTuple):
     run: Callable[[list[str], Box], int]
 
 
-def onethrone(words: list[str], box: Box) -> int:
+def onethrone(arguments: list[str], box: Box) -> int:
     """The command line, in this process.  SystemExit has its code."""
     from onethrone.harness.cli import onethrone
 
-    onethrone.main(words)
+    onethrone.main(arguments)
     raise AssertionError
 
 
@@ -112,13 +113,13 @@ def _export(box: Box) -> list[str]:
 
 def _replay(box: Box) -> list[str]:
     names = ("n1/journal.jsonl", "n2/journal.jsonl", "n3/journal.jsonl", "history.jsonl", "results.json")
-    words = box.options({"--bug": ["none", "half-quorum"], "--json": None}, 1)
+    arguments = box.options({"--bug": ["none", "half-quorum"], "--json": None}, 1)
     if box.rng.randrange(3) == 0:
-        known: dict[str, list[str] | None] = {
+        choices: dict[str, list[str] | None] = {
             "--step": None, "--full-state": None, "--from": ["1s", "line:3", "0"], "--until": ["2s", "line:9", "2.5"],
         }  # fmt: skip
-        words += ["--server", box.rng.choice(("n1", "n2", box.word())), *box.options(known, 3)]
-    return ["replay", *words, run_folder(box, *names)]
+        arguments += ["--server", box.rng.choice(("n1", "n2", box.word())), *box.options(choices, 3)]
+    return ["replay", *arguments, run_folder(box, *names)]
 
 
 # ---- schedules and simulated runs ------------------------------------------------------------------------------------
@@ -128,13 +129,15 @@ def schedule(box: Box) -> str:
     """A mutated schedule alone, or a run's folder in which its inputs are mutated."""
     if box.rng.randrange(2):
         return run_folder(box, "schedule.json", "simulated.json", "results.json", "plan.toml")
-    known = [
-        *sorted((HERE / "bugs").glob("*.json")),
+    files = [
+        *sorted((TESTS / "bugs").glob("*.json")),
         box.corpus.run / "schedule.json",
-        HERE / "compat/v0_1/every-kind.json",
+        TESTS / "compat/v0_1/every-kind.json",
     ]
-    found = json.loads(box.rng.choice(known).read_bytes())  # a bug's case has the schedule inside
-    return box.write("schedule.json", box.changed(json.dumps(found.get("schedule", found), indent=1).encode(), "json"))
+    document = json.loads(box.rng.choice(files).read_bytes())  # a bug's case has the schedule inside
+    return box.write(
+        "schedule.json", box.changed(json.dumps(document.get("schedule", document), indent=1).encode(), "json")
+    )
 
 
 _SIMULATE: dict[str, list[str] | None] = {
@@ -158,11 +161,11 @@ def _simulate(box: Box) -> list[str]:
 
 
 def _shrink(box: Box) -> list[str]:
-    known: dict[str, list[str] | None] = {
+    choices: dict[str, list[str] | None] = {
         "--promise": ["unique-leader", "epochs"], "--bug": ["none", "half-quorum"], "--budget": ["1s", "10m"],
         "--runs": ["3"], "--jobs": ["1"], "--json": None, "--quiet": None,
     }  # fmt: skip
-    return ["shrink", schedule(box), *box.options(known, 3)]
+    return ["shrink", schedule(box), *box.options(choices, 3)]
 
 
 # ---- plans -----------------------------------------------------------------------------------------------------------
@@ -170,7 +173,7 @@ def _shrink(box: Box) -> list[str]:
 
 def plan(box: Box) -> str:
     text = box.rng.choice(
-        [(box.corpus.run / "plan.toml").read_bytes(), (HERE / "compat/v0_1/run.toml").read_bytes(), _PLAN]
+        [(box.corpus.run / "plan.toml").read_bytes(), (TESTS / "compat/v0_1/run.toml").read_bytes(), _PLAN]
     )
     box.write("schedule.json", (box.corpus.run / "schedule.json").read_bytes())
     box.write("ssh_config", SSH_CONFIG)
@@ -234,14 +237,14 @@ _RUN: dict[str, list[str] | None] = {
 
 
 def _run_command(box: Box) -> list[str]:
-    which = box.rng.randrange(5)
-    if which < 2:
-        words = ["--plan", plan(box)]
-    elif which < 4:
-        words = ["--schedule", schedule(box), *(["--hosts", "lab:5"] if box.rng.randrange(2) else [])]
+    choice = box.rng.randrange(5)
+    if choice < 2:
+        arguments = ["--plan", plan(box)]
+    elif choice < 4:
+        arguments = ["--schedule", schedule(box), *(["--hosts", "lab:5"] if box.rng.randrange(2) else [])]
     else:
-        words = []
-    return ["run", *words, *box.options(_RUN, 2 if words else 5)]
+        arguments = []
+    return ["run", *arguments, *box.options(_RUN, 2 if arguments else 5)]
 
 
 def _campaign_text(box: Box) -> bytes:
@@ -249,7 +252,7 @@ def _campaign_text(box: Box) -> bytes:
 
     rng = box.rng
     text = rng.choice([
-        (HERE / "compat/v0_1/campaign.toml").read_bytes(), (box.corpus.campaign / "campaign.toml").read_bytes(),
+        (TESTS / "compat/v0_1/campaign.toml").read_bytes(), (box.corpus.campaign / "campaign.toml").read_bytes(),
         TEMPLATE.format(path="campaign.toml").encode(),
     ])  # fmt: skip
     if rng.randrange(2):
@@ -273,11 +276,11 @@ def _campaign(box: Box) -> list[str]:
     return ["campaign", "--resume", "campaign", *box.options({"--for": ["1h"], "--json": None, "--quiet": None}, 2)]
 
 
-def _campaign_command(words: list[str], box: Box) -> int:
+def _campaign_command(arguments: list[str], box: Box) -> int:
     try:
-        return onethrone(words, box)
+        return onethrone(arguments, box)
     except SystemExit as stop:
-        if stop.code != STARTED or "--resume" not in words:
+        if stop.code != STARTED or "--resume" not in arguments:
             raise
     from onethrone.harness.campaign.report import write
 
@@ -306,7 +309,7 @@ def _serve(box: Box) -> list[str]:
         (served / "a/20260101T000000Z/results.json").unlink(missing_ok=True)
         (served / "current").unlink(missing_ok=True)
         (served / "current").symlink_to("a/20260101T000000Z")
-    asked = [
+    paths = [
         "/",
         "/r/a/",
         "/r/a/20260101T000000Z/",
@@ -315,22 +318,22 @@ def _serve(box: Box) -> list[str]:
         "/?q=x&page=2&sort=seed",
         "/nights",
     ]
-    asked += [asked[rng.randrange(5)].rstrip("/") + "/" + by_bytes(rng, b"history.jsonl?part=1").decode("latin-1")]
-    return asked
+    paths += [paths[rng.randrange(5)].rstrip("/") + "/" + by_bytes(rng, b"history.jsonl?part=1").decode("latin-1")]
+    return paths
 
 
-def _served(words: list[str], box: Box) -> int:
+def _served(arguments: list[str], box: Box) -> int:
     from urllib.parse import quote
 
     connection = http.client.HTTPConnection("127.0.0.1", box.corpus.port, timeout=60)
     with contextlib.closing(connection):
-        for word in words:
-            connection.request("GET", quote(word, safe="/?=&%"))
-            answer = connection.getresponse()
-            body = answer.read()
-            if answer.status >= 500:
-                print(word, answer.status, body.decode("utf-8", "replace")[:300], file=sys.stderr)
-                return answer.status
+        for path in arguments:
+            connection.request("GET", quote(path, safe="/?=&%"))
+            response = connection.getresponse()
+            body = response.read()
+            if response.status >= 500:
+                print(path, response.status, body.decode("utf-8", "replace")[:300], file=sys.stderr)
+                return response.status
     return 0
 
 
@@ -340,13 +343,13 @@ def _served(words: list[str], box: Box) -> int:
 def _ssh_config(box: Box) -> list[str]:
     config = box.write("ssh_config", box.changed(SSH_CONFIG, "text"))
     box.write("known_hosts", b"[127.0.0.1]:1 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ\n")
-    words = ["--hosts", box.rng.choice(("n1,n2,n3", "n1", "n1,n2"))] if box.rng.randrange(3) else []
+    arguments = ["--hosts", box.rng.choice(("n1,n2,n3", "n1", "n1,n2"))] if box.rng.randrange(3) else []
     return [
         "hosts",
         "check",
         "-F",
         config,
-        *words,
+        *arguments,
         *box.options({"--json": None, "--ssh": ["paramiko"], "--accept-new": None}, 1),
     ]
 
@@ -375,10 +378,10 @@ def _node(box: Box) -> list[str]:
         path.write_bytes(toml_changed(rng, path.read_bytes()))
     else:
         path.write_bytes(box.changed(path.read_bytes(), "text"))
-    known: dict[str, list[str] | None] = {"--bug": ["half-quorum"], "--events": ["events"], "--journal": ["journal"]}
-    known = {"--events": ["events"], "--journal": ["journal"]} if rng.randrange(4) else known
+    choices: dict[str, list[str] | None] = {"--bug": ["half-quorum"], "--events": ["events"], "--journal": ["journal"]}
+    choices = {"--events": ["events"], "--journal": ["journal"]} if rng.randrange(4) else choices
     more = [
-        word for word in box.options(known, 1) if word.startswith("--bug") or word.endswith(("=events", "=journal"))
+        word for word in box.options(choices, 1) if word.startswith("--bug") or word.endswith(("=events", "=journal"))
     ]
     if "--journal=journal" in more and rng.randrange(2):
         box.write("journal", box.changed((box.corpus.small / "n1/journal.jsonl").read_bytes(), "jsonl"))
@@ -407,10 +410,10 @@ def _log_changed(rng: Random, data: bytes) -> bytes:
     return b"".join(out)
 
 
-def _node_command(words: list[str], box: Box) -> int:
+def _node_command(arguments: list[str], box: Box) -> int:
     from onethrone.node.__main__ import main
 
-    return main(words)
+    return main(arguments)
 
 
 # ---- options ---------------------------------------------------------------------------------------------------------
@@ -419,23 +422,23 @@ def _node_command(words: list[str], box: Box) -> int:
 def _options(box: Box) -> list[str]:
     """Options and values of all commands, with what they name in order."""
     rng = box.rng
-    which = rng.randrange(7)
-    if which == 0:
+    choice = rng.randrange(7)
+    if choice == 0:
         return ["run", *box.options(_RUN, 6)]
-    if which == 1:
+    if choice == 1:
         return ["simulate", *box.options(_SIMULATE, 6)]
-    if which == 2:
-        known: dict[str, list[str] | None] = {
+    if choice == 2:
+        choices: dict[str, list[str] | None] = {
             "--hosts": ["lab:3", "n1,n2"],
             "--ssh": ["paramiko"],
             "--plan": [],
             "--json": None,
         }
-        return ["hosts", "check", *box.options(known, 4)]
-    if which == 3:
+        return ["hosts", "check", *box.options(choices, 4)]
+    if choice == 3:
         kind = rng.choice(("hosts", "lab"))
         return [kind, "up", "--dir", "made", "--hosts", rng.choice((box.word(), "lab:" + box.word(), "lab:3", "3"))]
-    if which == 4 and isolated():
+    if choice == 4 and isolated():
         return [
             "serve",
             "--results",
@@ -445,12 +448,12 @@ def _options(box: Box) -> list[str]:
             "--port",
             rng.choice(("0", box.word())),
         ]
-    if which == 5:
+    if choice == 5:
         return [
             rng.choice(("check", "report", "export", "replay", "shrink", "completion", "campaign", box.word())),
             box.word(),
         ]
-    words = [
+    arguments = [
         rng.choice(
             (
                 "run",
@@ -467,7 +470,7 @@ def _options(box: Box) -> list[str]:
             )
         )
     ]
-    known = {
+    choices = {
         "--json": None,
         "--quiet": None,
         "--help": None,
@@ -476,7 +479,7 @@ def _options(box: Box) -> list[str]:
         "--resume": None,
         "-F": [],
     }
-    return [*words, *box.options(known, 3)]
+    return [*arguments, *box.options(choices, 3)]
 
 
 TARGETS = {

@@ -20,8 +20,8 @@ def test_every_command_has_a_target() -> None:
             assert set(command.commands) == set(GROUPS[name])
 
 
-def test_mutated_input_of_every_command_is_refused_in_words_or_right(tmp_path: Path) -> None:
+def test_mutated_input_of_every_command_is_accepted_or_refused_with_a_clear_error(tmp_path: Path) -> None:
     names = [name for name in TARGETS if name != "ssh_config"]  # it may name any address
-    problems = {number: (case.words, case.problem()) for number, case in cases(6, range(400), names, tmp_path)}
-    assert {number: found for number, found in problems.items() if found[1]} == {}
+    problems = {number: (case.argv, case.problem()) for number, case in cases(6, range(400), names, tmp_path)}
+    assert {number: problem for number, problem in problems.items() if problem[1]} == {}
     assert len(problems) == 400

@@ -9,10 +9,11 @@ from functools import partial
 from pathlib import Path
 
 from onethrone.harness.systems import registry
-from tests.fuzz.box import HERE, SSH_CONFIG, Box
+from tests.fuzz.box import SSH_CONFIG, Box
 from tests.fuzz.mutations import by_bytes
 from tests.fuzz.saved import MEASURED, OUTCOME, SUM
 from tests.fuzz.targets import GRAMMARS, Target, onethrone, plan, run_folder, schedule, toml_changed
+from tests.support.paths import ROOT
 
 Options = dict[str, list[str] | None]
 
@@ -31,9 +32,9 @@ def _changed(box: Box, data: bytes, suffix: str) -> bytes:
     return box.changed(data, GRAMMARS.get(suffix, "text"))
 
 
-def _saved(box: Box, what: str, *names: str) -> str:
+def _saved(box: Box, kind: str, *names: str) -> str:
     """A copy of a saved folder, in which one of these files is mutated or missing."""
-    folder = box.copy(box.corpus.saved / what, f"results/{what}/saved")
+    folder = box.copy(box.corpus.saved / kind, f"results/{kind}/saved")
     path = Path(folder, box.rng.choice(names))
     if box.rng.randrange(40):
         box.write(str(path), _changed(box, path.read_bytes(), path.suffix))
@@ -53,60 +54,60 @@ def _setting(box: Box) -> tuple[str, str]:
 
 
 def _explore(box: Box) -> list[str]:
-    known: Options = {"--reorderings": ["0"], "--until": ["1s"], "--memory": ["4G"], **_OUTPUT}
+    choices: Options = {"--reorderings": ["0"], "--until": ["1s"], "--memory": ["4G"], **_OUTPUT}
     if box.rng.randrange(2):
         data = box.changed((box.corpus.saved / "exploration").read_bytes(), "bytes")
-        return ["explore", "--resume", box.write("saved", data), *box.options(known, 1)]
-    known |= {f"--{name}": ["2", "3"] for name in ("servers", "crashes", "partitions", "epochs", "writes")}
-    return ["explore", *box.options({**known, "--bug": ["half-quorum"], "--resume": []}, 4)]
+        return ["explore", "--resume", box.write("saved", data), *box.options(choices, 1)]
+    choices |= {f"--{name}": ["2", "3"] for name in ("servers", "crashes", "partitions", "epochs", "writes")}
+    return ["explore", *box.options({**choices, "--bug": ["half-quorum"], "--resume": []}, 4)]
 
 
 def _failover(box: Box) -> list[str]:
-    known: Options = {"--rounds": ["1", "3"], **_OUTPUT}
-    which = box.rng.randrange(6)
-    if which == 0:
+    choices: Options = {"--rounds": ["1", "3"], **_OUTPUT}
+    choice = box.rng.randrange(6)
+    if choice == 0:
         return ["failover", "--system", "/".join(_setting(box))]
-    if which == 1:
-        known |= {"--faults": ["kill,one-way", "freeze"], "--baseline": [], "--ssh-config": [], "--resume": None}
-        return ["failover", *box.options(known | _ON_HOSTS, 4)]
+    if choice == 1:
+        choices |= {"--faults": ["kill,one-way", "freeze"], "--baseline": [], "--ssh-config": [], "--resume": None}
+        return ["failover", *box.options(choices | _ON_HOSTS, 4)]
     baseline = (box.corpus.saved / "failover/failover.json").read_bytes()
-    if which == 2:
+    if choice == 2:
         folder, baseline = box.copy(box.corpus.saved / "failover", "results/a/b"), box.changed(baseline, "json")
     else:
         names = ("failover.json", "plans/1.toml", f"{MEASURED}/history.jsonl", f"{MEASURED}/results.json")
         folder = _saved(box, "failover", *names)
-    more = ["--baseline", box.write("baseline.json", baseline)] if which < 4 else []
-    return ["failover", "--resume", folder, *more, *box.options(known, 1)]
+    more = ["--baseline", box.write("baseline.json", baseline)] if choice < 4 else []
+    return ["failover", "--resume", folder, *more, *box.options(choices, 1)]
 
 
 def _bisect(box: Box) -> list[str]:
-    known: Options = {"--runs": ["1", "2"], **_OUTPUT}
+    choices: Options = {"--runs": ["1", "2"], **_OUTPUT}
     if box.rng.randrange(2):
         folder = _saved(box, "bisect", "bisect.json", "bisect.json", "plan.toml", "schedule.json")
-        return ["bisect", "--resume", folder, *box.rng.choice(([], ["--runs=2"])), *box.options(known, 1)]
-    known |= {"--versions": ["0.3.11..0.3.13"], "--install": ["true {version}"], "--promise": ["votes"]}
-    words = [str(box.corpus.saved / "bisect"), "--promise=epochs"]
+        return ["bisect", "--resume", folder, *box.rng.choice(([], ["--runs=2"])), *box.options(choices, 1)]
+    choices |= {"--versions": ["0.3.11..0.3.13"], "--install": ["true {version}"], "--promise": ["votes"]}
+    arguments = [str(box.corpus.saved / "bisect"), "--promise=epochs"]
     if box.rng.randrange(2):
-        words = [schedule(box), "--install=true {version}", "--hosts=lab:3", "--promise=epochs"]
-    return ["bisect", *words, "--versions=0.3.11,0.3.13", *box.options(known | _ON_HOSTS, 2)]
+        arguments = [schedule(box), "--install=true {version}", "--hosts=lab:3", "--promise=epochs"]
+    return ["bisect", *arguments, "--versions=0.3.11,0.3.13", *box.options(choices | _ON_HOSTS, 2)]
 
 
 def _preflight(box: Box) -> list[str]:
     if box.rng.randrange(2):
-        words = ["--plan", plan(box), "--yes-i-own-these-hosts"]
+        arguments = ["--plan", plan(box), "--yes-i-own-these-hosts"]
     else:
         system, setting = _setting(box)
-        words = ["--hosts=lab:3", f"--system={system}", f"--set={setting}"]
-    return ["preflight", *words, *box.options({"--cold-start": None, "--ssh-config": [], **_ON_HOSTS}, 1)]
+        arguments = ["--hosts=lab:3", f"--system={system}", f"--set={setting}"]
+    return ["preflight", *arguments, *box.options({"--cold-start": None, "--ssh-config": [], **_ON_HOSTS}, 1)]
 
 
 def _compare(box: Box) -> list[str]:
     name = box.rng.choice(("campaign.jsonl", "campaign.jsonl", "campaign.toml", SUM, OUTCOME))
-    nights = [_saved(box, "night", name), str(box.corpus.saved / "night")]
+    campaigns = [_saved(box, "night", name), str(box.corpus.saved / "night")]
     if name != SUM:
-        Path(nights[0], SUM).unlink()  # or the outcomes are not read
-    box.rng.shuffle(nights)
-    return ["compare", *nights, *box.options({"--json": None}, 1)]
+        Path(campaigns[0], SUM).unlink()  # or the outcomes are not read
+    box.rng.shuffle(campaigns)
+    return ["compare", *campaigns, *box.options({"--json": None}, 1)]
 
 
 # ---- archives --------------------------------------------------------------------------------------------------------
@@ -123,26 +124,26 @@ def _pack(box: Box) -> list[str]:
 def _unpack(box: Box) -> list[str]:
     """An archive with a mutated name, list of checksums, or bytes.  `check` unpacks it too."""
     rng = box.rng
-    which = rng.randrange(4)
-    name = box.word().encode(errors="replace").decode() if which == 0 else "n1/server.log"
+    choice = rng.randrange(4)
+    name = box.word().encode(errors="replace").decode() if choice == 0 else "n1/server.log"
     members = {"history.jsonl": (box.corpus.small / "history.jsonl").read_bytes(), name: b"started"}
     sums = "".join(f"{hashlib.sha256(data).hexdigest()}  {name}\n" for name, data in members.items()).encode()
-    members["SHA256SUMS"] = box.changed(sums, "text") if which == 1 else sums
+    members["SHA256SUMS"] = box.changed(sums, "text") if choice == 1 else sums
     file = io.BytesIO()
     with zipfile.ZipFile(file, "w") as archive:
         for name, data in members.items():
             archive.writestr(zipfile.ZipInfo(name), data, zipfile.ZIP_DEFLATED)
     data = file.getvalue()
-    if which > 1:
+    if choice > 1:
         at = rng.choice((0, archive.start_dir))
         data = data[:at] + by_bytes(rng, data[at:])
     path = box.write("run.zip", data) if rng.randrange(10) else box.word()
     return rng.choice((["check", path], ["unpack", path], ["unpack", path, f"--out={rng.choice(('a/b', '.'))}"]))
 
 
-# ---- described systems -----------------------------------------------------------------------------------------------
+# ---- TOML systems ----------------------------------------------------------------------------------------------------
 
-_ASKED = rb"""
+_POLLED = rb"""
 name = "thing"
 id = "{host}"
 start = "true {peers}"
@@ -189,14 +190,14 @@ _SENTINEL_LOG = b"""+monitor master main 10.0.0.1
 
 def _system(box: Box) -> list[str]:
     rng = box.rng
-    asks = rng.randrange(2)
-    text = _ASKED if asks else (HERE.parent / "examples/redis-sentinel.toml").read_bytes()
-    log = _EVENTS if asks else _SENTINEL_LOG
+    polls = rng.randrange(2)
+    text = _POLLED if polls else (ROOT / "examples/redis-sentinel.toml").read_bytes()
+    log = _EVENTS if polls else _SENTINEL_LOG
     if rng.randrange(3):
         text = _changed(box, text, ".toml")
     else:
         log = box.changed(log, "jsonl")
-    if asks:
+    if polls:
         log = b"".join(b"onethrone> " + line for line in log.splitlines(keepends=True))
     path = box.write("thing.toml", text)
     if rng.randrange(4) == 0:
@@ -226,9 +227,9 @@ GROUPS: dict[str, dict[str, Options]] = {
 
 
 def _of_group(group: str, box: Box) -> list[str]:
-    name, known = box.rng.choice(list(GROUPS[group].items()))
+    name, choices = box.rng.choice(list(GROUPS[group].items()))
     argument = box.rng.choice((box.word(), f"trixie+{box.word()}", "old"))
-    return [group, name, *box.options(known), *([argument] if name in ("build", "remove", "shell") else [])]
+    return [group, name, *box.options(choices), *([argument] if name in ("build", "remove", "shell") else [])]
 
 
 def _heal(box: Box) -> list[str]:

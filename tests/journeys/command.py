@@ -1,4 +1,4 @@
-"""The command line, run in this process: a table of hundreds of cells cannot pay for an interpreter in each."""
+"""The command line, run in this process: starting an interpreter for each of hundreds of cells is too slow."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ class Ended(NamedTuple):
         return folder
 
 
-def onethrone(*words: str | int | Path) -> Ended:
+def onethrone(*arguments: str | int | Path) -> Ended:
     """Run a command in the working directory."""
     stdout, stderr, code = io.StringIO(), io.StringIO(), None
     with contextlib.redirect_stdout(stdout), contextlib.redirect_stderr(stderr):
         try:
-            main([str(word) for word in words])
+            main([str(word) for word in arguments])
         except SystemExit as stop:
             code = stop.code
     assert isinstance(code, int)

@@ -22,8 +22,8 @@ def simulated(bug: str = "forgets-epoch", code: int = 1) -> Path:
 
 def guided() -> Path:
     """A bug that the search's first, drawn runs miss: so the failing run has a mutated schedule."""
-    words = ("--search", "guided", "--bug", "current-epoch-before-history", "--servers", 3, "--seeds", "0:1")
-    (failing,) = onethrone("simulate", *words, *QUICKLY).expect(1).json["failing"]
+    arguments = ("--search", "guided", "--bug", "current-epoch-before-history", "--servers", 3, "--seeds", "0:1")
+    (failing,) = onethrone("simulate", *arguments, *QUICKLY).expect(1).json["failing"]
     return Path(failing["run"]).resolve()
 
 

@@ -149,12 +149,12 @@ def attached() -> None:
 
 def campaign() -> None:
     """Until it has a passing run, which it compresses, and a failing one, which it shrinks."""
-    night = Path("results/latest")
+    folder = Path("results/latest")
     _onethrone(
         "campaign plan.toml",
         1,
         CAMPAIGN,
-        lambda: any(night.glob("runs/*/*/2*/history.jsonl.gz")) and any(night.glob("**/test_*.py")),
+        lambda: any(folder.glob("runs/*/*/2*/history.jsonl.gz")) and any(folder.glob("**/test_*.py")),
     )
 
 

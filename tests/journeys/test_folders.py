@@ -35,16 +35,16 @@ def test_a_command_that_gets_no_hosts_names_each_folder_that_it_leaves(
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("onethrone.harness.runs.run.cluster", fail)
     run = unpack("toml-system")
-    ended = onethrone(*shlex.split(ON_HOSTS[command].replace("RUN", str(run))), "--json", "--quiet").expect(255)
-    left = set(tmp_path.glob("results/*/2*")) - {run}
-    if left or isinstance(error, HarnessError):
-        assert left == {ended.folder}
-        assert ended.json["folder"] in ended.stderr
+    result = onethrone(*shlex.split(ON_HOSTS[command].replace("RUN", str(run))), "--json", "--quiet").expect(255)
+    folders = set(tmp_path.glob("results/*/2*")) - {run}
+    if folders or isinstance(error, HarnessError):
+        assert folders == {result.folder}
+        assert result.json["folder"] in result.stderr
     assert not Path("results/latest").is_symlink()
     assert not Path("results/current").is_symlink()
 
 
 def test_a_refusal_names_no_folder_that_was_there_before(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    ended = onethrone("shrink", unpack("own-server"), "--out", "results", "--json").expect(254)
-    assert "folder" not in ended.json
+    result = onethrone("shrink", unpack("own-server"), "--out", "results", "--json").expect(254)
+    assert "folder" not in result.json

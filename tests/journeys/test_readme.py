@@ -39,7 +39,7 @@ SHORTER = {
 }
 """Options to append to the lines that begin like this; the last value of an option counts."""
 
-SHORTER_NIGHT = {
+SHORTER_CAMPAIGN = {
     "# limit_s = 60.0": "limit_s = 20.0",
     "tick_ms = 500": "tick_ms = 200",
     "max_notification_interval_ms = 1000": "max_notification_interval_ms = 500",
@@ -62,26 +62,26 @@ FAILING = re.compile(r"--bug|pysyncobj@0.3.14|--schedule results/bug")
 def type_in(line: str, folder: Path) -> None:
     """Run a line; it has to end as the README says, and to print each folder that it made."""
     more = [options for start, options in SHORTER.items() if re.match(f"onethrone (?:{start})", line)]
-    words = shlex.split(" ".join([line, *more]).replace("YESTERDAY", "latest"))[1:]
+    arguments = shlex.split(" ".join([line, *more]).replace("YESTERDAY", "latest"))[1:]
     before = set(folder.glob("results/*/2*/"))
     with subprocess.Popen(
-        [*ONETHRONE, *words], cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        [*ONETHRONE, *arguments], cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as process:
-        if words[0] == "serve":
+        if arguments[0] == "serve":
             browse(process, before)
         stdout, stderr = until_it_ends(process, 900)
     # So short a run or search may prove nothing, and be unknown.
-    codes = (1,) if FAILING.search(line) else (0,) if words[0] in ("replay", "shrink", "serve") else (0, 2)
+    codes = (1,) if FAILING.search(line) else (0,) if arguments[0] in ("replay", "shrink", "serve") else (0, 2)
     assert process.returncode in codes, f"{line}\n{stdout}{stderr}"
-    if "--init" in words:
-        shorten(folder / words[-1])
-    for made in set(folder.glob("results/*/2*/")) - before:
-        assert str(made.relative_to(folder)) in stdout, line
+    if "--init" in arguments:
+        shorten(folder / arguments[-1])
+    for new_folder in set(folder.glob("results/*/2*/")) - before:
+        assert str(new_folder.relative_to(folder)) in stdout, line
 
 
 def shorten(plan: Path) -> None:
     text = plan.read_text()
-    for long, short in SHORTER_NIGHT.items():
+    for long, short in SHORTER_CAMPAIGN.items():
         assert long in text
         text = text.replace(long, short)
     plan.write_text(text)
@@ -92,8 +92,8 @@ def browse(server: subprocess.Popen[str], runs: set[Path]) -> None:
     assert server.stderr is not None
     try:
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with direct.open(server.stderr.readline().split()[-1], timeout=60) as answer:
-            page = answer.read().decode()
+        with direct.open(server.stderr.readline().split()[-1], timeout=60) as response:
+            page = response.read().decode()
         assert runs
         assert all(run.name in page for run in runs)
     finally:
@@ -118,8 +118,8 @@ def test_a_recipe_works_line_after_line(recipe: list[str], tmp_path: Path) -> No
         if " -F " not in line:
             type_in(line, tmp_path)
     if (tmp_path / "results/latest").is_symlink():
-        ended = subprocess.run([*ONETHRONE, "check", "results/latest"], cwd=tmp_path, timeout=300, check=False)
-        assert ended.returncode in (0, 1, 2), "results/latest is always something that `check` accepts"
+        process = subprocess.run([*ONETHRONE, "check", "results/latest"], cwd=tmp_path, timeout=300, check=False)
+        assert process.returncode in (0, 1, 2), "results/latest is always something that `check` accepts"
 
 
 def test_every_command_line_of_the_readme_is_in_a_recipe() -> None:

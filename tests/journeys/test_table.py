@@ -56,7 +56,7 @@ class Run(NamedTuple):
 
     kind: str
     path: Path
-    """What commands are given: a folder, or a pack."""
+    """What commands get as an argument: a folder, or a pack."""
     home: Path
     """The working directory in which it was made."""
 
@@ -70,65 +70,65 @@ class Run(NamedTuple):
         return self.path.with_suffix("")
 
 
-def gives_the_verdict(ended: Ended, run: Run) -> None:
-    assert ended.expect(run.code).stdout.startswith(("Valid", "Invalid", "Unknown")[run.code])
+def gives_the_verdict(result: Ended, run: Run) -> None:
+    assert result.expect(run.code).stdout.startswith(("Valid", "Invalid", "Unknown")[run.code])
 
 
-def writes_a_page(ended: Ended, run: Run) -> None:
-    assert ended.expect(0).json["valid"] == (True, False, "unknown")[run.code]
-    assert Path(ended.json["report"]).read_text(encoding="utf-8").rstrip().endswith("</html>")
+def writes_a_page(result: Ended, run: Run) -> None:
+    assert result.expect(0).json["valid"] == (True, False, "unknown")[run.code]
+    assert Path(result.json["report"]).read_text(encoding="utf-8").rstrip().endswith("</html>")
 
 
-def prints_markdown(ended: Ended, run: Run) -> None:
-    headline = ended.expect(0).stdout.partition("\n")[0]
+def prints_markdown(result: Ended, run: Run) -> None:
+    headline = result.expect(0).stdout.partition("\n")[0]
     assert re.match(("## Valid", "## (Invalid|.*broken)", "## Unknown")[run.code], headline)
 
 
-def keeps_the_verdict_when_unpacked(ended: Ended, run: Run) -> None:
-    folder = onethrone("unpack", ended.expect(0).stdout.strip()).expect(0).stdout.strip()
+def keeps_the_verdict_when_unpacked(result: Ended, run: Run) -> None:
+    folder = onethrone("unpack", result.expect(0).stdout.strip()).expect(0).stdout.strip()
     gives_the_verdict(onethrone("check", folder), run)
 
 
-def exports_every_op(ended: Ended, run: Run) -> None:
-    ended.expect(0)
+def exports_every_op(result: Ended, run: Run) -> None:
+    result.expect(0)
     assert Path("out").read_text(encoding="utf-8").count(":index ") == len(list(read(run.folder)))
 
 
-def exports_a_trace(ended: Ended, run: Run) -> None:
-    ended.expect(0)
+def exports_a_trace(result: Ended, run: Run) -> None:
+    result.expect(0)
     assert any(event["ph"] in "XB" for event in json.loads(Path("out").read_bytes())["traceEvents"])
 
 
-def exports_vector_clocks(ended: Ended, run: Run) -> None:
-    ended.expect(0)
+def exports_vector_clocks(result: Ended, run: Run) -> None:
+    result.expect(0)
     assert re.search(r'\{"n\d": ?\d+, ?"n\d": ?\d+', Path("out").read_text(encoding="utf-8"))
 
 
-def finds_no_difference(ended: Ended, run: Run) -> None:
-    ended.expect(0)
+def finds_no_difference(result: Ended, run: Run) -> None:
+    result.expect(0)
 
 
-def simulates_it(ended: Ended, run: Run) -> None:
+def simulates_it(result: Ended, run: Run) -> None:
     """A simulated run comes out the same.  Any other gets a verdict, and so do its faults in other worlds."""
-    ended.expect(0, 1, 2)
+    result.expect(0, 1, 2)
     if (run.folder / "simulated.json").exists():
-        assert (ended.folder / "history.jsonl").read_bytes() == (run.folder / "history.jsonl").read_bytes()
+        assert (result.folder / "history.jsonl").read_bytes() == (run.folder / "history.jsonl").read_bytes()
     else:
-        assert ended.json["seeds"] == 1
-    assert (ended.code == 1) == (run.code == 1)
+        assert result.json["seeds"] == 1
+    assert (result.code == 1) == (run.code == 1)
 
 
-def breaks_the_same_promise(ended: Ended, run: Run) -> None:
+def breaks_the_same_promise(result: Ended, run: Run) -> None:
     """For a shrink in the simulator, or on hosts."""
-    small = ended.expect(0).folder
-    assert ended.json["promise"] in check(run.folder).broken
-    assert ended.json["promise"] in check(small / "failing" if (small / "failing").exists() else small).broken
-    assert ended.json["faults"] <= ended.json["faults_before"]
+    small = result.expect(0).folder
+    assert result.json["promise"] in check(run.folder).broken
+    assert result.json["promise"] in check(small / "failing" if (small / "failing").exists() else small).broken
+    assert result.json["faults"] <= result.json["faults_before"]
 
 
-def shows_its_faults(ended: Ended, run: Run) -> None:
+def shows_its_faults(result: Ended, run: Run) -> None:
     for fault in json.loads((run.folder / "schedule.json").read_bytes())["faults"]:
-        assert re.search(rf"\b{fault['id']}\b", ended.expect(0).stdout)
+        assert re.search(rf"\b{fault['id']}\b", result.expect(0).stdout)
     assert not Path("results").exists()
 
 
@@ -138,19 +138,19 @@ def usual_faults(folder: Path) -> list[Fault]:
     return [fault for fault in faults if FAULT_KINDS[fault.kind].needs not in (storm.NETEM, storm.DEVICE_MAPPER)]
 
 
-def runs_it_again(ended: Ended, run: Run) -> None:
+def runs_it_again(result: Ended, run: Run) -> None:
     """Hosts never behave the same twice, so a failure may not come again.  But a correct server stays correct."""
-    again = ended.expect(0, 2, *([1] if run.code == 1 else [])).folder
+    again = result.expect(0, 2, *([1] if run.code == 1 else [])).folder
     assert usual_faults(again) == usual_faults(run.folder)
     assert "--trust" not in onethrone("run", "--schedule", again, "--dry-run").expect(0).stdout, "it was made here"
 
 
-def finds_nothing_worse(ended: Ended, run: Run) -> None:
-    ended.expect(0, 2)
+def finds_nothing_worse(result: Ended, run: Run) -> None:
+    result.expect(0, 2)
 
 
-def tries_both_releases(ended: Ended, run: Run) -> None:
-    assert len(list(ended.expect(0, 2).folder.glob("**/2*/history.jsonl*"))) >= 2
+def tries_both_releases(result: Ended, run: Run) -> None:
+    assert len(list(result.expect(0, 2).folder.glob("**/2*/history.jsonl*"))) >= 2
 
 
 class Column(NamedTuple):
@@ -207,20 +207,20 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def cells(*wanted: str, but: tuple[str, ...] = ()) -> list[tuple[str, str]]:
-    return [key for key, cell in CELLS.items() if cell in wanted and key[1] not in but]
+def cells(*contents: str, but: tuple[str, ...] = ()) -> list[tuple[str, str]]:
+    return [key for key, cell in CELLS.items() if cell in contents and key[1] not in but]
 
 
 def command(column: str, run: Run) -> Ended:
     values = {"RUN": str(run.path), "RELEASES": RELEASES.get(run.kind, "0.3.14,0.3.16")}
-    words = [values.get(word, word) for word in COLUMNS[column].line.split()]
+    arguments = [values.get(word, word) for word in COLUMNS[column].line.split()]
     if column == "simulate" and not (run.folder / "simulated.json").exists():
-        words += ["--seeds", "0:1"]
+        arguments += ["--seeds", "0:1"]
     if column == "run" and (run.folder / "simulated.json").exists():
-        words += ["--kinds", ",".join(sorted({fault.kind for fault in usual_faults(run.folder)}))]
-    if words[0] in ("run", "shrink", "bisect") and not run.kind.endswith("untrusted"):
-        words += ["--trust", "--yes-i-own-these-hosts"]
-    return onethrone(*words)
+        arguments += ["--kinds", ",".join(sorted({fault.kind for fault in usual_faults(run.folder)}))]
+    if arguments[0] in ("run", "shrink", "bisect") and not run.kind.endswith("untrusted"):
+        arguments += ["--trust", "--yes-i-own-these-hosts"]
+    return onethrone(*arguments)
 
 
 @pytest.mark.parametrize(("kind", "column"), cells("works", but=("serve",)))
@@ -241,8 +241,8 @@ def test_it_is_served(kind: str, make: Callable[[str], Run]) -> None:
 
 @pytest.mark.parametrize(("kind", "column"), cells(*ERRORS))
 def test_it_is_refused(kind: str, column: str, make: Callable[[str], Run]) -> None:
-    ended = command(column, make(kind)).expect(254)
-    assert ERRORS[CELLS[kind, column]] in ended.stderr
+    result = command(column, make(kind)).expect(254)
+    assert ERRORS[CELLS[kind, column]] in result.stderr
     assert list(Path().iterdir()) == []
 
 
@@ -281,10 +281,10 @@ def test_every_command_has_a_column_or_takes_no_run() -> None:
     with_cells = {column.line.split()[0] for column in COLUMNS.values()} | {"serve", "unpack"}
     assert set(program.list_commands(context)) == with_cells | TAKE_NO_RUN
     for name in TAKE_NO_RUN:
-        found = program.get_command(context, name)
-        assert found is not None
-        for each in found.commands.values() if isinstance(found, click.Group) else [found]:
-            assert not [param.name for param in each.params if isinstance(param.type, RunPath)], name
+        entry = program.get_command(context, name)
+        assert entry is not None
+        for subcommand in entry.commands.values() if isinstance(entry, click.Group) else [entry]:
+            assert not [param.name for param in subcommand.params if isinstance(param.type, RunPath)], name
     assert set(FORMATS) <= set(COLUMNS)
 
 

@@ -62,7 +62,9 @@ def check_bug(bug: str, failing: int, followed: int, keep: Path) -> Outcome:
         results = keep / f"{bug}-{run.seed}"
         problems = _through_the_commands(run, results, number < followed)
         outcome.problems.extend(problems)
-        outcome.counts.update({"seeds", *(f"{one.promise}/{one.code}" for one in run.verdict.violations)})
+        outcome.counts.update(
+            {"seeds", *(f"{violation.promise}/{violation.code}" for violation in run.verdict.violations)}
+        )
         outcome.counts.update(["too large to explain"] * (run.steps > STEPS_MAX))
         if not problems:
             shutil.rmtree(results)
@@ -75,12 +77,12 @@ def _through_the_commands(run: SimulatedRun, results: Path, follow: bool) -> lis
     problems = []
 
     def command(code: int, *arguments: object) -> str:
-        words = [str(argument) for argument in arguments]
+        argv = [str(argument) for argument in arguments]
         program = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
-        ended = subprocess.run([*program, *words], capture_output=True, text=True, timeout=COMMAND_S, check=False)
-        if ended.returncode != code or "onethrone: warning" in ended.stderr:
-            problems.append(f"onethrone {shlex.join(words)}: exit {ended.returncode}: {ended.stderr.strip()[-500:]}")
-        return ended.stdout
+        process = subprocess.run([*program, *argv], capture_output=True, text=True, timeout=COMMAND_S, check=False)
+        if process.returncode != code or "onethrone: warning" in process.stderr:
+            problems.append(f"onethrone {shlex.join(argv)}: exit {process.returncode}: {process.stderr.strip()[-500:]}")
+        return process.stdout
 
     explain = run.steps <= STEPS_MAX
     options = ("--jobs", 1, "--results", results, "--explain" if explain else "--no-explain")
@@ -114,9 +116,9 @@ def check_search(seed: int, runs: int, keep: Path) -> Outcome:
 def _not_read_back(run: SimulatedRun, folder: Path) -> str:
     save_run.save_recipe(run, folder)
     try:
-        read = load_source_run(folder)
+        loaded = load_source_run(folder)
     except UsageError as error:
         return f"its recipe is refused: {error}"
     fields = ("seed", "servers", "schedule", "bug", "settings", "parameters")
-    other = [field for field in fields if getattr(read, field) != getattr(run, field)]
-    return f"its recipe is read back with another {', '.join(other)}" if other else ""
+    differing = [field for field in fields if getattr(loaded, field) != getattr(run, field)]
+    return f"its recipe is read back with another {', '.join(differing)}" if differing else ""

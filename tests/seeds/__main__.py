@@ -35,14 +35,14 @@ def main() -> int:
             seed = next(seeds)
             tasks[pool.submit(check_search, seed, runs, options.keep)] = (f"guided search {seed}", runs)
 
-        for begun in range(0, options.guided, RUNS):
-            search(min(RUNS, options.guided - begun))
+        for first_run in range(0, options.guided, RUNS):
+            search(min(RUNS, options.guided - first_run))
         for bug in BUGS if options.failing else ():
             tasks[pool.submit(check_bug, bug, options.failing, options.followed, options.keep)] = (bug, 0)
         while tasks:
             for future in wait(tasks, return_when=FIRST_COMPLETED).done:
                 (name, runs), outcome = tasks.pop(future), future.result()
-                counts = ", ".join(f"{what} {number}" for what, number in sorted(outcome.counts.items()))
+                counts = ", ".join(f"{key} {number}" for key, number in sorted(outcome.counts.items()))
                 print(f"{name}: {counts}", *outcome.problems, sep="\n  ", flush=True)
                 problems += len(outcome.problems)
                 if outcome.counts["runs"] < runs:  # a search leaves out the runs in which no fault happened

@@ -1,4 +1,4 @@
-"""Addresses of loopback that nobody else uses: no other test process, and no other copy of the suite.
+"""Loopback addresses that nobody else uses: no other test process, and no other copy of the suite.
 
 A port that was free a moment ago may be taken by the time that a server listens on it.  So each test process claims a
 part of 127.0.0.0/8, in which its servers listen on whatever ports they like:
@@ -25,16 +25,16 @@ _numbers = itertools.count()
 
 
 def network() -> str:
-    """The first three numbers of addresses that are this process's alone; others at each call, for 250 calls."""
-    part, _ = _claim()
-    return f"{part}.{next(_numbers) % _NETWORKS}"
+    """The first three octets of a network that only this process uses.  Each of 250 calls returns a new one."""
+    prefix, _ = _claim()
+    return f"{prefix}.{next(_numbers) % _NETWORKS}"
 
 
 @functools.cache
 def _claim() -> tuple[str, socket.socket]:
-    chance = random.SystemRandom()
+    rng = random.SystemRandom()
     for _ in range(_TRIES):
-        part = f"127.{chance.randrange(1, 255)}"
-        with contextlib.suppress(OSError):  # somebody else's
-            return part, socket.create_server((f"{part}.255.254", _CLAIM_PORT))
+        prefix = f"127.{rng.randrange(1, 255)}"
+        with contextlib.suppress(OSError):  # another process has claimed it
+            return prefix, socket.create_server((f"{prefix}.255.254", _CLAIM_PORT))
     raise AssertionError(f"no part of 127.0.0.0/8 could be claimed in {_TRIES} tries")

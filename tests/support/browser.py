@@ -43,42 +43,42 @@ def globals_of(page: Page) -> list[str]:
 
 @pytest.fixture(scope="module")
 def chromium() -> Iterator[Browser]:
-    where = shutil.which("chromium")
-    assert where, "these tests need Debian's package chromium"
+    executable = shutil.which("chromium")
+    assert executable, "these tests need Debian's package chromium"
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=where, args=ARGS)
+        browser = playwright.chromium.launch(executable_path=executable, args=ARGS)
         yield browser
         browser.close()
 
 
 @pytest.fixture
 def open_report(chromium: Browser, tmp_path: Path) -> Iterator[Open]:
-    """Writes the report of a run and opens it from its file; at the end, nothing was asked for and nothing failed."""
+    """Writes a run's report and opens it from its file; the page must log no error and request no URL."""
     contexts = []
-    complaints: list[str] = []
+    errors: list[str] = []
     requests: list[str] = []
 
     def dismiss(dialog: Dialog) -> None:
-        complaints.append(f"dialog: {dialog.message}")
+        errors.append(f"dialog: {dialog.message}")
         dialog.dismiss()
 
-    def open_it(told: Story | Path, verdict: dict[str, Any], **context: Any) -> Page:
-        """`told`: a story, or the folder of a run."""
-        history = told if isinstance(told, Path) else told.write(tmp_path / "history.jsonl")
+    def open_page(source: Story | Path, verdict: dict[str, Any], **context: Any) -> Page:
+        """`source` is a story, or the folder of a run."""
+        history = source if isinstance(source, Path) else source.write(tmp_path / "history.jsonl")
         report = write_report(history, verdict, tmp_path / "report.html", RERUN)
         contexts.append(chromium.new_context(**{"viewport": {"width": 1280, "height": 900}, **context}))
         page = contexts[-1].new_page()
-        page.on("console", lambda message: complaints.append(f"{message.type}: {message.text}"))
-        page.on("pageerror", lambda error: complaints.append(str(error)))
+        page.on("console", lambda message: errors.append(f"{message.type}: {message.text}"))
+        page.on("pageerror", lambda error: errors.append(str(error)))
         page.on("dialog", dismiss)
         page.on("request", lambda request: requests.append(request.url))
         page.goto(report.as_uri())
         return page
 
-    yield open_it
+    yield open_page
     for context in contexts:
         context.close()
-    assert complaints == []
+    assert errors == []
     assert all(url.startswith("file://") and url.endswith("/report.html") for url in requests), requests
 
 

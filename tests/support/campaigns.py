@@ -44,27 +44,29 @@ ensemble = { max_notification_interval_ms = 1000, bug = "forgets-epoch" }
 """
 
 
-def onethrone(*words: str | Path, timeout_s: float = 240, code: int | None = None) -> subprocess.CompletedProcess[str]:
-    ended = subprocess.run(
-        [*ONETHRONE, *map(str, words)], capture_output=True, text=True, timeout=timeout_s, check=False
+def onethrone(
+    *arguments: str | Path, timeout_s: float = 240, code: int | None = None
+) -> subprocess.CompletedProcess[str]:
+    process = subprocess.run(
+        [*ONETHRONE, *map(str, arguments)], capture_output=True, text=True, timeout=timeout_s, check=False
     )
-    assert code is None or ended.returncode == code, ended.stdout + ended.stderr
-    return ended
+    assert code is None or process.returncode == code, process.stdout + process.stderr
+    return process
 
 
-def begin(*words: str | Path, log: Path) -> subprocess.Popen[bytes]:
+def begin(*arguments: str | Path, log: Path) -> subprocess.Popen[bytes]:
     """A controller in a session of its own."""
     with log.open("ab") as file:
         return subprocess.Popen(
-            [*ONETHRONE, "campaign", *map(str, words)], stdout=file, stderr=file, start_new_session=True
+            [*ONETHRONE, "campaign", *map(str, arguments)], stdout=file, stderr=file, start_new_session=True
         )
 
 
-def interrupted(plan: Path, results: Path, when: Callable[[Path], Any], why: str, *words: str) -> tuple[Path, int]:
-    """The folder and the exit code of a campaign that got Ctrl-C when this was so."""
-    process = begin(plan, *words, "--results", results, "--for", "1h", log=results.with_name("log"))
+def interrupted(plan: Path, results: Path, when: Callable[[Path], Any], why: str, *arguments: str) -> tuple[Path, int]:
+    """The folder and the exit code of a campaign that got Ctrl-C as soon as `when` returned true."""
+    process = begin(plan, *arguments, "--results", results, "--for", "1h", log=results.with_name("log"))
     try:
-        campaign = until(lambda: (results / "latest").exists() and folder_of(results), "it began")
+        campaign = until(lambda: (results / "latest").exists() and folder_of(results), "the campaign starts")
         until(lambda: when(campaign), why)
         process.send_signal(signal.SIGINT)
         return campaign, process.wait(120)
@@ -85,17 +87,17 @@ def tally(campaign: Path) -> Tally:
     return add_up(campaign)
 
 
-def until(what: Callable[[], Any], why: str, deadline_s: float = 200) -> Any:
+def until(condition: Callable[[], Any], why: str, deadline_s: float = 200) -> Any:
     end = time.monotonic() + deadline_s
-    while not (found := what()):
+    while not (result := condition()):
         assert time.monotonic() < end, f"not within {deadline_s} s: {why}"
         time.sleep(0.02)
-    return found
+    return result
 
 
 def summary(campaign: Path) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads((campaign / "summary.json").read_bytes())
-    return found
+    content: dict[str, Any] = json.loads((campaign / "summary.json").read_bytes())
+    return content
 
 
 def kill_all(pids: list[int]) -> None:

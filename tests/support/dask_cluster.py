@@ -16,7 +16,6 @@ from onethrone.harness.simulator.sweep import ClusterGone, workers_of
 from tests.support.paths import ROOT
 
 DEADLINE_S = 120.0
-REPOSITORY = ROOT
 
 
 class Cluster(NamedTuple):
@@ -30,7 +29,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """A Dask scheduler and two workers of one thread, as processes of this machine."""
     file = tmp_path / "scheduler.json"
     dask = [sys.executable, "-m", "dask"]
-    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL, "cwd": REPOSITORY}
+    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL, "cwd": ROOT}
     scheduler = subprocess.Popen(
         [*dask, "scheduler", "--host", "127.0.0.1", "--port", "0", "--no-dashboard", "--scheduler-file", str(file)],
         **quiet,  # type: ignore[call-overload]
@@ -39,9 +38,9 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     try:
         _until(lambda: file.exists() and bool(file.read_text().strip()))
         for number in (1, 2):
-            words = ["worker", "--scheduler-file", str(file), "--no-nanny", "--nthreads", "1", "--no-dashboard"]
-            words += ["--host", "127.0.0.1", "--local-directory", str(tmp_path / f"worker{number}")]
-            workers.append(subprocess.Popen([*dask, *words], **quiet))  # type: ignore[call-overload]
+            arguments = ["worker", "--scheduler-file", str(file), "--no-nanny", "--nthreads", "1", "--no-dashboard"]
+            arguments += ["--host", "127.0.0.1", "--local-directory", str(tmp_path / f"worker{number}")]
+            workers.append(subprocess.Popen([*dask, *arguments], **quiet))  # type: ignore[call-overload]
         address = json.loads(file.read_text())["address"]
         _until(lambda: _threads(address) == 2)
         yield Cluster(address, scheduler, workers)

@@ -1,4 +1,4 @@
-"""What tests of the transport wait for, and for how long."""
+"""Deadlines and waits for the tests of the SSH transport."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 from tests.support.sshd import Sshd
 
 SLACK_S = 30.0
-"""For a slow machine; what has no deadline of its own would take for ever, or as long as sshd's or TCP's minutes."""
+"""Allowance for a slow machine.  A call that missed its deadline would take minutes, or never return."""
 
 DEADLINE_S = 6.0
 """Long enough for a command to begin before it passes, on a slow machine too; and short enough to pass before
@@ -21,14 +21,14 @@ OpenSSH gives up a silent session, which takes it 15 s."""
 
 @contextlib.contextmanager
 def returns_within(seconds: float) -> Iterator[None]:
-    began = time.monotonic()
+    start = time.monotonic()
     yield
-    assert time.monotonic() - began < seconds + SLACK_S
+    assert time.monotonic() - start < seconds + SLACK_S
 
 
 @contextlib.contextmanager
 def stopped(sshd: Sshd, *, listener: bool = False) -> Iterator[None]:
-    """While this lasts sshd answers nothing, though the kernel still takes what is sent to it."""
+    """Inside the block sshd does not respond, though the kernel still accepts data for it."""
     os.kill(sshd.process.pid, signal.SIGSTOP) if listener else sshd.signal_sessions(signal.SIGSTOP)
     try:
         yield
@@ -36,15 +36,15 @@ def stopped(sshd: Sshd, *, listener: bool = False) -> Iterator[None]:
         os.kill(sshd.process.pid, signal.SIGCONT) if listener else sshd.signal_sessions(signal.SIGCONT)
 
 
-def wait_until(what: Callable[[], bool]) -> None:
-    """Until it is so, or a slow machine would have got there; who waits looks at what came of it."""
-    until = time.monotonic() + SLACK_S
-    while not what() and time.monotonic() < until:
+def wait_until(condition: Callable[[], bool]) -> None:
+    """Wait for the condition, at most `SLACK_S`.  It does not fail: the caller asserts the outcome."""
+    deadline = time.monotonic() + SLACK_S
+    while not condition() and time.monotonic() < deadline:
         time.sleep(0.01)
 
 
 def runs(pid: int) -> bool:
-    """Whether this `sleep` has not ended: the number may be another process's by now."""
+    """Whether this `sleep` is still running; its pid may be another process's by now."""
     try:
         return b"sleep" in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:

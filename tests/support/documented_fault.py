@@ -15,8 +15,8 @@ PAGE = ROOT / "docs" / "writing-a-fault.md"
 
 @contextmanager
 def followed() -> Iterator[str]:
-    """The page's kind is registered and simulated until the context ends; its name."""
-    kinds, carriers = dict(KINDS), dict(FAULT_MODELS)
+    """Register the page's kind of fault and its model for the duration of the block, and yield its name."""
+    kinds, fault_models = dict(KINDS), dict(FAULT_MODELS)
     source = "\n\n".join(re.findall(r"```python\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL))
     future = "from __future__ import annotations\n"
     try:
@@ -24,6 +24,6 @@ def followed() -> Iterator[str]:
         [name] = KINDS.keys() - kinds.keys()
         yield name
     finally:
-        for registry, before in ((KINDS, kinds), (FAULT_MODELS, carriers)):
+        for registry, before in ((KINDS, kinds), (FAULT_MODELS, fault_models)):
             registry.clear()
             registry.update(before)  # type: ignore[arg-type]

@@ -1,6 +1,6 @@
-"""The end of a program that a test started; of one that does not end, where each of its threads was.
+"""Waits for a program that a test started, and shows the stacks of its threads if it hangs.
 
-Programs that begin at `harness.cli.main` say that themselves when they are sent SIGABRT.
+Programs that start at `harness.cli.main` dump their stacks when they receive SIGABRT.
 """
 
 from __future__ import annotations
@@ -8,19 +8,19 @@ from __future__ import annotations
 import signal
 import subprocess
 
-SAYING_S = 30.0
-"""Seconds for a program to say where its threads were."""
+DUMP_S = 30.0
+"""Seconds for a program to dump its stacks."""
 
 
 def until_it_ends(process: subprocess.Popen[str], deadline_s: float) -> tuple[str, str]:
-    """What it said on standard output and standard error.  AssertionError: it did not end in time; it is killed."""
+    """Return its standard output and standard error.  After the deadline, kill it and raise AssertionError."""
     try:
         return process.communicate(timeout=deadline_s)
     except subprocess.TimeoutExpired:
         process.send_signal(signal.SIGABRT)
     try:
-        said = process.communicate(timeout=SAYING_S)
+        output = process.communicate(timeout=DUMP_S)
     except subprocess.TimeoutExpired:
         process.kill()
-        said = process.communicate(timeout=SAYING_S)
-    raise AssertionError("\n".join([f"it did not end within {deadline_s:g} s", *filter(None, said)]))
+        output = process.communicate(timeout=DUMP_S)
+    raise AssertionError("\n".join([f"it did not end within {deadline_s:g} s", *filter(None, output)]))

@@ -37,7 +37,7 @@ _PR_SET_PDEATHSIG = 1
 
 
 class Servers:
-    """Some servers that form one ensemble: `systems_by_host` says what each is; n1 is server 1, and so on."""
+    """Some servers that form one ensemble: `systems_by_host` names each one's system; n1 is server 1, and so on."""
 
     def __init__(
         self,
@@ -56,12 +56,12 @@ class Servers:
         self,
         systems_by_host: Mapping[str, str],
         settings: ZooKeeperSettings | EtcdSettings,
-        where: Callable[[str, int], tuple[str, str]],
+        locate: Callable[[str, int], tuple[str, str]],
         observers: Collection[str] = (),
     ) -> None:
-        """`where` gives a server's address, and its directory as it is seen there."""
+        """`locate` returns a server's address, and its directory as the server sees it."""
         self.hosts = tuple(systems_by_host)
-        self.nodes = {host: Node(host, sid, *where(host, sid)) for sid, host in enumerate(self.hosts, 1)}
+        self.nodes = {host: Node(host, sid, *locate(host, sid)) for sid, host in enumerate(self.hosts, 1)}
         self.client_port = settings.client_port
         ensemble = Ensemble(self.nodes, observers)
         self.systems: dict[str, System] = {
@@ -138,18 +138,20 @@ class Servers:
         return {host: self.peer_state(host) for host in self.hosts}
 
     def leader(self) -> str | None:
-        """The host whose server says that it leads in the broadcast phase, if there is exactly one."""
+        """The host whose server reports that it leads in the broadcast phase, if there is exactly one."""
         leaders = [host for host, state in self.states().items() if state == "leading - broadcast"]
         return leaders[0] if len(leaders) == 1 else None
 
-    def wait_for(self, what: str, condition: Callable[[], Any], deadline_s: float = 90.0) -> Any:
-        """Wait until the condition gives something true, and return that; fail with the end of every log otherwise."""
+    def wait_for(self, description: str, condition: Callable[[], Any], deadline_s: float = 90.0) -> Any:
+        """Wait until the condition returns a true value, and return that; fail with the end of every log otherwise."""
         end = time.monotonic() + deadline_s
         while not (result := condition()):
             dead = {host: p.returncode for host, p in self.processes.items() if p.poll() is not None}
             if time.monotonic() > end:
                 logs = "\n".join(f"--- {host}\n{self.log(host)[-3000:]}" for host in self.hosts)
-                raise AssertionError(f"{what}: not within {deadline_s} s; ended: {dead}; {self.states()}\n{logs}")
+                raise AssertionError(
+                    f"{description}: not within {deadline_s} s; ended: {dead}; {self.states()}\n{logs}"
+                )
             time.sleep(0.02)
         return result
 
@@ -161,8 +163,8 @@ class Servers:
             leader = self.leader()
             return leader if leader and all(state.endswith("broadcast") for state in states.values()) else None
 
-        found: str = self.wait_for(f"a leader followed by all of {hosts or self.hosts}", settled, deadline_s)
-        return found
+        elected: str = self.wait_for(f"a leader followed by all of {hosts or self.hosts}", settled, deadline_s)
+        return elected
 
     def log(self, host: str) -> str:
         """Everything the server wrote to its stdout and stderr."""
@@ -170,23 +172,23 @@ class Servers:
         return path.read_text(errors="replace") if path.exists() else ""
 
     def events(self, host: str) -> list[dict[str, Any]]:
-        """What the server has said so far, as ops, each with its time by the host's clock that it read."""
+        """What the server has logged so far, as ops with their times by the host's clock."""
         system = self.systems[host]
-        follow = system.log_parser(host)
-        path = self.directories[host] / follow.path
+        parser = system.log_parser(host)
+        path = self.directories[host] / parser.path
         lines = path.read_text(errors="replace").splitlines() if path.exists() else []
-        statements = [statement for line in lines for statement in follow.parse(line)]
+        reports = [statement for line in lines for statement in parser.parse(line)]
         return [
-            self._event(host, said)
-            for said in statements
-            if isinstance(said, StateReport | ProcessStarted | ProcessStopped)
+            self._event(host, report)
+            for report in reports
+            if isinstance(report, StateReport | ProcessStarted | ProcessStopped)
         ]
 
-    def _event(self, host: str, said: StateReport | ProcessStarted | ProcessStopped) -> dict[str, Any]:
-        sid_of = {self.systems[name].identity(name): place.sid for name, place in self.nodes.items()}
-        value = said.value(self.nodes[host].sid, sid_of) if isinstance(said, StateReport) else said.extra
-        f = {StateReport: "state", ProcessStarted: "started", ProcessStopped: "stopped"}[type(said)]
-        at = {"host_time": said.at.host_ns, "wall_ns": said.at.wall_ns}
+    def _event(self, host: str, report: StateReport | ProcessStarted | ProcessStopped) -> dict[str, Any]:
+        sid_of = {self.systems[name].identity(name): node.sid for name, node in self.nodes.items()}
+        value = report.value(self.nodes[host].sid, sid_of) if isinstance(report, StateReport) else report.extra
+        f = {StateReport: "state", ProcessStarted: "started", ProcessStopped: "stopped"}[type(report)]
+        at = {"host_time": report.at.host_ns, "wall_ns": report.at.wall_ns}
         return {"f": f, "value": value} | {clock: ns for clock, ns in at.items() if ns is not None}
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Hosts that Onethrone did not make, for as long as a block lasts.
+"""Hosts that Onethrone did not create, like a user's own.
 
 `existing_hosts.sh` makes some with systemd, `existing_containers.sh` some with podman.
 """
@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.support.injectors import wait_for
 
-SYSTEMD, PODMAN = (Path(__file__).with_name(f"existing_{what}.sh") for what in ("hosts", "containers"))
+SYSTEMD, PODMAN = (Path(__file__).with_name(f"existing_{kind}.sh") for kind in ("hosts", "containers"))
 TOOLS = ("podman", "runc", "java", "nc")
 
 
@@ -26,40 +26,39 @@ def existing_hosts(directory: Path, count: int = 3, script: Path = SYSTEMD) -> I
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / key], check=True, timeout=60)
     shutil.copy(directory / "user.pub", directory / "authorized_keys")
     log = directory / "log"
-    with log.open("wb") as said:
-        maker = subprocess.Popen(
+    with log.open("wb") as output:
+        process = subprocess.Popen(
             [
                 *("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"),
                 *(script, directory, str(count)),
             ],
             stdin=subprocess.PIPE,
-            stdout=said,
-            stderr=said,
+            stdout=output,
+            stderr=output,
         )
     try:
-        wait_for(lambda: (directory / "ready").exists() or maker.poll() is not None, "hosts of somebody", 120)
-        assert maker.poll() is None, log.read_text()
+        wait_for(lambda: (directory / "ready").exists() or process.poll() is not None, "the hosts are ready", 120)
+        assert process.poll() is None, log.read_text()
         config = directory / "ssh_config"
-        config.write_text(_config(directory, maker.pid, count))
+        config.write_text(_config(directory, process.pid, count))
         for number in range(1, count + 1):
-            wait_for(partial(_answers, config, f"n{number}"), f"sshd of n{number} answers", 120)
+            wait_for(partial(_accepts_login, config, f"n{number}"), f"sshd of n{number} answers", 120)
         yield config
     finally:
-        assert maker.stdin is not None
-        maker.stdin.close()
+        assert process.stdin is not None
+        process.stdin.close()
         try:
-            maker.wait(60)
+            process.wait(60)
         finally:
-            maker.kill()
-            maker.wait(60)
+            process.kill()
+            process.wait(60)
         groups = f"*/somebodys-hosts-{directory.stat().st_ino}"
         wait_for(lambda: all(map(_removed, Path("/sys/fs/cgroup").glob(groups))), "the control groups are empty")
 
 
-def _answers(config: Path, name: str) -> bool:
-    """Whether somebody can log in."""
-    done = subprocess.run(["ssh", "-F", config, name, "true"], capture_output=True, timeout=60, check=False)
-    return done.returncode == 0
+def _accepts_login(config: Path, name: str) -> bool:
+    login = subprocess.run(["ssh", "-F", config, name, "true"], capture_output=True, timeout=60, check=False)
+    return login.returncode == 0
 
 
 def _removed(group: Path) -> bool:
@@ -73,7 +72,7 @@ def _removed(group: Path) -> bool:
 
 
 def _config(directory: Path, pid: int, count: int) -> str:
-    """The way leads through the network of the script."""
+    """An OpenSSH config that connects through the script's network namespace."""
     key = (directory / "host.pub").read_text().rsplit(" ", 1)[0]
     (directory / "known_hosts").write_text("".join(f"n{number} {key}\n" for number in range(1, count + 1)))
     lines = [

@@ -1,4 +1,4 @@
-"""Hosts of a lab with injectors on them, servers to hit, and real packets to see by: for the tests of the injector."""
+"""Lab hosts with injectors, servers to inject faults into, and real packets that show what a network fault does."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ STOP = "kill -STOP $pid && until grep -q '^State:.T' /proc/$pid/status; do sleep
 STALL = f"{STOP} && sleep 0.6 && kill -CONT $pid"
 
 
-def wait_for(condition: Callable[[], Any], what: str, deadline_s: float = DEADLINE_S) -> Any:
-    """What the condition is when it is true; fails after the deadline."""
-    until = time.monotonic() + deadline_s
-    while not (found := condition()):
-        assert time.monotonic() < until, f"not within {deadline_s:g} s: {what}"
+def wait_for(condition: Callable[[], Any], description: str, deadline_s: float = DEADLINE_S) -> Any:
+    """Return the condition's first true value; fail after the deadline."""
+    deadline = time.monotonic() + deadline_s
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"not within {deadline_s:g} s: {description}"
         time.sleep(0.02)
-    return found
+    return result
 
 
 class Seen:
-    """What the injectors told of, by host."""
+    """What the injectors reported, by host."""
 
     def __init__(self) -> None:
         self.lines: dict[str, list[Line]] = {}
@@ -71,8 +71,8 @@ class Ensemble:
 
     def state(self, host: str, pid: int) -> str:
         """The process's state letter; empty when it is gone."""
-        found = self.sh(host, f"sed -E 's/.*\\) (.).*/\\1/' /proc/{pid}/stat 2>/dev/null || true")
-        return "" if found == "Z" else found
+        letter = self.sh(host, f"sed -E 's/.*\\) (.).*/\\1/' /proc/{pid}/stat 2>/dev/null || true")
+        return "" if letter == "Z" else letter
 
     def ask(self, host: str, do: str, **fields: Any) -> dict[str, Any]:
         return self.injectors[host].request(do, DEADLINE_S, **fields).expect()
@@ -101,11 +101,11 @@ class Ensemble:
 def ensemble(hosts: int, lease_s: float = 30.0) -> Iterator[Ensemble]:
     with Lab.up(hosts) as lab, contextlib.ExitStack() as stack:
         remotes = {host: stack.enter_context(Remote(host, lab.ssh_config)) for host in lab.hosts}
-        # An injector's client replaces its connection when it hears nothing, with all that runs over it.
-        theirs = {host: stack.enter_context(Remote(host, lab.ssh_config)) for host in lab.hosts}
+        # An injector's client replaces its connection when it receives nothing, with all that runs over it.
+        injector_remotes = {host: stack.enter_context(Remote(host, lab.ssh_config)) for host in lab.hosts}
         seen = Seen()
         injectors = stack.enter_context(
-            Injectors(theirs, DIRECTORY, lease_s=lease_s, on_lines=seen.on_lines, on_event=seen.on_event)
+            Injectors(injector_remotes, DIRECTORY, lease_s=lease_s, on_lines=seen.on_lines, on_event=seen.on_event)
         )
         yield Ensemble(lab, remotes, injectors, seen)
 
@@ -119,27 +119,27 @@ sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 sock.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 8 << 20)
 sock.setblocking(False)
 sock.bind(("0.0.0.0", 9999))
-heard = collections.defaultdict(list)
-def take():
+received = collections.defaultdict(list)
+def drain():
     try:
         while True:
             data, source = sock.recvfrom(65536)
-            heard[source[0]].append(int(data[:16]))
+            received[source[0]].append(int(data[:16]))
     except BlockingIOError:
-        pass  # all that has come is taken
+        pass  # the socket is empty
 for line in sys.stdin:
-    order = json.loads(line)
-    if "send" in order:
-        for number in range(order["count"]):
+    request = json.loads(line)
+    if "send" in request:
+        for number in range(request["count"]):
             try:
-                sock.sendto(b"%016d" % number + b"x" * (order["size"] - 16), (order["send"], 9999))
+                sock.sendto(b"%016d" % number + b"x" * (request["size"] - 16), (request["send"], 9999))
             except PermissionError:
                 pass  # what a drop on the way out looks like to the sender of a datagram
-            time.sleep(order["gap_s"])
+            time.sleep(request["gap_s"])
         print(json.dumps("sent"), flush=True)
     else:
-        take()
-        print(json.dumps(heard.pop(order["heard"], [])), flush=True)
+        drain()
+        print(json.dumps(received.pop(request["received"], [])), flush=True)
 """
 
 
@@ -152,10 +152,10 @@ class Packets:
         for host, remote in of.remotes.items():
             of.sh(host, f"cat > {DIRECTORY}/packets.py <<'END'{_PACKETS}END\n")
             self._processes[host] = remote.spawn(f"exec python3 {DIRECTORY}/packets.py")
-            self._order(host, {"heard": ""})
+            self._request(host, {"received": ""})
 
-    def _order(self, host: str, order: dict[str, Any]) -> Any:
-        self._processes[host].send_line(json.dumps(order).encode())
+    def _request(self, host: str, request: dict[str, Any]) -> Any:
+        self._processes[host].send_line(json.dumps(request).encode())
         line = self._processes[host].read_line(DEADLINE_S)
         assert line is not None, self._processes[host].stderr
         return json.loads(line)
@@ -175,19 +175,19 @@ class Packets:
         After them, some are sent until there is nothing under way any more: UDP on a veth pair is handed over in the
         sender's own system call, so that what has not come by then was dropped.
         """
-        self._order(target, {"heard": self._of.addresses[source][0]})
+        self._request(target, {"received": self._of.addresses[source][0]})
         address = self._of.addresses[target][0]
-        self._order(source, {"send": address, "count": count, "size": size, "gap_s": gap_s})
-        heard = self.waiting(target, source)
-        until = time.monotonic() + (DEADLINE_S if all_of_it else 0.3)
-        while len(heard) < count and time.monotonic() < until:
-            heard += self.waiting(target, source)
-        return heard
+        self._request(source, {"send": address, "count": count, "size": size, "gap_s": gap_s})
+        numbers = self.waiting(target, source)
+        deadline = time.monotonic() + (DEADLINE_S if all_of_it else 0.3)
+        while len(numbers) < count and time.monotonic() < deadline:
+            numbers += self.waiting(target, source)
+        return numbers
 
     def waiting(self, target: str, source: str) -> list[int]:
-        """What has come to `target` from `source` and was not taken yet."""
-        heard: list[int] = self._order(target, {"heard": self._of.addresses[source][0]})
-        return heard
+        """The packets from `source` that have reached `target` since the last call."""
+        numbers: list[int] = self._request(target, {"received": self._of.addresses[source][0]})
+        return numbers
 
     def close(self) -> None:
         for process in self._processes.values():
@@ -205,6 +205,6 @@ def nothing_is_left(hosts: Ensemble) -> None:
     assert "htb" not in hosts.sh("n1", "tc qdisc show")
     assert "onethrone on" not in hosts.sh("n1", "mount")
     assert hosts.sh("n1", "ls -A /dev/shm") == ""
-    kept = ["onethrone-injector.pyz", "injector.log", "out", "err", "abandoned"]
-    left = [name for name in hosts.sh("n1", f"ls -A {DIRECTORY}").split() if name not in kept]
-    assert left == [], "neither a socket, nor a pid, nor a clock file, nor nft's history"
+    expected = ["onethrone-injector.pyz", "injector.log", "out", "err", "abandoned"]
+    leftovers = [name for name in hosts.sh("n1", f"ls -A {DIRECTORY}").split() if name not in expected]
+    assert leftovers == [], "neither a socket, nor a pid, nor a clock file, nor nft's history"

@@ -12,8 +12,8 @@ from click.testing import CliRunner, Result
 from onethrone.harness.cli.replay import replay
 
 
-def command(*words: str | Path) -> Result:
-    return CliRunner().invoke(replay, [str(word) for word in words], standalone_mode=False)
+def command(*arguments: str | Path) -> Result:
+    return CliRunner().invoke(replay, [str(word) for word in arguments], standalone_mode=False)
 
 
 def lines(path: Path) -> list[str]:

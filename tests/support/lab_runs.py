@@ -15,9 +15,9 @@ from tests.support.paths import SCHEDULES
 ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
 
-def onethrone(*words: str | Path, timeout_s: float = 240) -> subprocess.CompletedProcess[str]:
+def onethrone(*arguments: str | Path, timeout_s: float = 240) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [*ONETHRONE, *map(str, words)], capture_output=True, text=True, timeout=timeout_s, check=False
+        [*ONETHRONE, *map(str, arguments)], capture_output=True, text=True, timeout=timeout_s, check=False
     )
 
 
@@ -25,9 +25,9 @@ def run_of(results: Path) -> Path:
     return (results / "latest").resolve()
 
 
-def until(what: Callable[[], bool], deadline_s: float, why: str, every_s: float = 0.05) -> None:
+def until(condition: Callable[[], bool], deadline_s: float, why: str, every_s: float = 0.05) -> None:
     end = time.monotonic() + deadline_s
-    while not what():
+    while not condition():
         assert time.monotonic() < end, f"not within {deadline_s} s: {why}"
         time.sleep(every_s)
 
@@ -37,10 +37,10 @@ def faults(history: Path, kind: str) -> list[Op]:
 
 
 def on_host(lab: Lab, host: str, command: str) -> str:
-    ended = subprocess.run(
+    process = subprocess.run(
         ["ssh", "-F", lab.ssh_config, host, command], capture_output=True, text=True, timeout=60, check=True
     )
-    return ended.stdout
+    return process.stdout
 
 
 def stopped_processes(lab: Lab, host: str) -> list[str]:

@@ -14,40 +14,40 @@ DEADLINE_S = 120
 
 
 def ssh(lab: Lab, host: str, command: str, check: bool = True) -> str:
-    done = subprocess.run(
+    process = subprocess.run(
         ["ssh", "-F", str(lab.ssh_config), host, command],
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,
         check=False,
     )
-    assert not check or done.returncode == 0, done.stderr
-    return (done.stdout + done.stderr).strip()
+    assert not check or process.returncode == 0, process.stderr
+    return (process.stdout + process.stderr).strip()
 
 
-def as_a_user(place: Path, sub_ids: str, program: str, before: str = ":") -> subprocess.CompletedProcess[str]:
+def as_a_user(folder: Path, sub_ids: str, program: str, before: str = ":") -> subprocess.CompletedProcess[str]:
     """Run a program as a user without root, who exists in that process's view of /etc alone when we are root."""
     for name, line in {"passwd": "labuser:x:4242:4242::/tmp:/bin/sh", "group": "labuser:x:4242:"}.items():
-        (place / name).write_text(Path("/etc", name).read_text() + line + "\n")
+        (folder / name).write_text(Path("/etc", name).read_text() + line + "\n")
     for name in ("subuid", "subgid"):
-        (place / name).write_text(sub_ids)
+        (folder / name).write_text(sub_ids)
     # The repository may be where only root can read.
-    shutil.copytree(ROOT / "harness", place / "code" / "harness", ignore=shutil.ignore_patterns("__pycache__"))
-    place.chmod(0o755)
-    (place / "program.py").write_text(program)
+    shutil.copytree(ROOT / "onethrone", folder / "code" / "onethrone", ignore=shutil.ignore_patterns("__pycache__"))
+    folder.chmod(0o755)
+    (folder / "program.py").write_text(program)
     mounts = "; ".join(
-        f"touch /etc/{n}; mount --bind {place}/{n} /etc/{n}" for n in ("passwd", "group", "subuid", "subgid")
+        f"touch /etc/{n}; mount --bind {folder}/{n} /etc/{n}" for n in ("passwd", "group", "subuid", "subgid")
     )
     become = (
         "setpriv --reuid 4242 --regid 4242 --clear-groups" if os.geteuid() == 0 else "unshare --user --map-user=4242"
     )
-    script = f"{mounts}; {before} || exit; cd {place}; exec {become} /usr/bin/python3 {place}/program.py"
+    script = f"{mounts}; {before} || exit; cd {folder}; exec {become} /usr/bin/python3 {folder}/program.py"
     command = ["unshare", "--mount", "sh", "-c", script]
     if os.geteuid() != 0:
-        command = ["/usr/bin/python3", f"{place}/program.py"] if sub_ids else ["unshare", "-r", *command[1:]]
+        command = ["/usr/bin/python3", f"{folder}/program.py"] if sub_ids else ["unshare", "-r", *command[1:]]
     environment = {
         "PATH": os.environ["PATH"],
-        "PYTHONPATH": f"{place}/code",
+        "PYTHONPATH": f"{folder}/code",
         "PYTHONDONTWRITEBYTECODE": "1",
         "HOME": "/tmp",
     }

@@ -15,17 +15,17 @@ from tests.support.serving import get
 VALID = {"valid": True, "invalid": False, "unknown": "unknown"}
 
 
-def command(capsys: pytest.CaptureFixture[str], *words: str | Path) -> tuple[object, str, str]:
+def command(capsys: pytest.CaptureFixture[str], *arguments: str | Path) -> tuple[object, str, str]:
     """The exit code, standard output and standard error of `onethrone`."""
-    with pytest.raises(SystemExit) as ended:
-        main([str(word) for word in words])
+    with pytest.raises(SystemExit) as stop:
+        main([str(word) for word in arguments])
     out, err = capsys.readouterr()
-    return ended.value.code, out, err
+    return stop.value.code, out, err
 
 
 def texts(pattern: str, page: str) -> list[str]:
     """What matches in a page, without its tags."""
-    return [Markup(found).striptags() for found in re.findall(pattern, page, re.S)]
+    return [Markup(match).striptags() for match in re.findall(pattern, page, re.S)]
 
 
 def facts(folder: Path) -> dict[str, str]:
@@ -35,7 +35,7 @@ def facts(folder: Path) -> dict[str, str]:
 
 
 def letters(text: str) -> str:
-    """What stays of a sentence where a page divides it into a headline and details, and writes a time its own way."""
+    """A sentence without what a page may change: punctuation, case, and the format of a time."""
     return re.sub(r"\W", "", re.sub(r"(?<=irst at )[\d:.]+(\ss)?", "", text)).lower()
 
 

@@ -53,12 +53,12 @@ class Sandbox:
         """Start a program as the user."""
         return _start([*self.enter, *self.become, *map(str, command)])
 
-    def start_onethrone(self, *words: str | Path) -> subprocess.Popen[str]:
-        return self.start(self.python, "-c", "from onethrone.harness.cli import main; main()", *words)
+    def start_onethrone(self, *arguments: str | Path) -> subprocess.Popen[str]:
+        return self.start(self.python, "-c", "from onethrone.harness.cli import main; main()", *arguments)
 
-    def onethrone(self, *words: str | Path) -> str:
+    def onethrone(self, *arguments: str | Path) -> str:
         """The output of a command that has to succeed."""
-        return output_of(self.start_onethrone(*words))
+        return output_of(self.start_onethrone(*arguments))
 
     def as_root(self, script: str) -> str:
         return output_of(_start([*self.enter, "sh", "-c", script]))
@@ -95,14 +95,16 @@ def sandbox(*, ordinary: bool = False) -> Iterator[Sandbox]:
             python = str(ordinary_user.python())
             become += [f"HOME={home}", "XDG_CACHE_HOME=", f"PYTHONPATH={folder}/code:{folder}/packages"]
             become += ordinary_user.BECOME.split()
-        own = ["unshare", "--pid", "--fork", "--kill-child", "--mount", "--mount-proc", "--net"]
-        first = _start([*own, "sh", "-ec", "\n".join([*boot, _BOOT]), "sh", str(ROOT), sysconfig.get_path("purelib")])
+        unshare = ["unshare", "--pid", "--fork", "--kill-child", "--mount", "--mount-proc", "--net"]
+        init = _start(
+            [*unshare, "sh", "-ec", "\n".join([*boot, _BOOT]), "sh", str(ROOT), sysconfig.get_path("purelib")]
+        )
         try:
-            assert first.stdin is not None
-            assert first.stdout is not None
-            print("up", file=first.stdin, flush=True)  # until `cat` repeats it, process 1 has another name
-            assert first.stdout.readline() == "up\n"
-            enter = ["nsenter", "-t", str(first.pid), "-m", "-n", f"--pid=/proc/{first.pid}/ns/pid_for_children"]
+            assert init.stdin is not None
+            assert init.stdout is not None
+            print("up", file=init.stdin, flush=True)  # until `cat` repeats it, process 1 has another name
+            assert init.stdout.readline() == "up\n"
+            enter = ["nsenter", "-t", str(init.pid), "-m", "-n", f"--pid=/proc/{init.pid}/ns/pid_for_children"]
             yield Sandbox(home, enter, become, python)
         finally:
-            output_of(first)
+            output_of(init)

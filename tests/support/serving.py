@@ -36,32 +36,34 @@ def get(server: ResultsServer, target: str, method: str = "GET", **headers: str)
         for name, value in headers.items():
             connection.putheader(name.replace("_", "-"), value)
         connection.endheaders()
-        answer = connection.getresponse()
-        body = answer.read()
-        return Answer(answer.status, {k.lower(): v for k, v in answer.getheaders()}, body.decode("utf-8", "replace"))
+        response = connection.getresponse()
+        body = response.read()
+        return Answer(
+            response.status, {k.lower(): v for k, v in response.getheaders()}, body.decode("utf-8", "replace")
+        )
     finally:
         connection.close()
 
 
 def raw(server: ResultsServer, data: bytes, *, until_closed: bool = True) -> bytes:
-    """Send bytes as they are; what comes back until the server hangs up."""
+    """Send bytes as they are; return the response, read until the server closes the connection."""
     with socket.create_connection(("127.0.0.1", server.server_port), timeout=20) as connection:
         connection.sendall(data)
-        got = b""
-        while until_closed or b"\r\n\r\n" not in got:
+        response = b""
+        while until_closed or b"\r\n\r\n" not in response:
             try:
                 chunk = connection.recv(65536)
             except ConnectionResetError:
                 break
             if not chunk:
                 break
-            got += chunk
-        return got
+            response += chunk
+        return response
 
 
-def until(what: Callable[[], object], why: str, deadline_s: float = 30) -> None:
+def until(condition: Callable[[], object], why: str, deadline_s: float = 30) -> None:
     end = time.monotonic() + deadline_s
-    while not what():
+    while not condition():
         assert time.monotonic() < end, why
         time.sleep(0.02)
 

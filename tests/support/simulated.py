@@ -1,4 +1,4 @@
-"""A simulated ensemble without a run around it: tests move its time on, break things by hand, and look."""
+"""A simulated ensemble without a run around it: tests advance its time, inject faults by hand, and inspect it."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ class Ensemble:
         self.delivered: list[tuple[int, str, str, Any]] = []
         """When, from whom, to whom, what."""
         self.reports: list[tuple[int, str, str, Any]] = []
-        told = self
+        ensemble = self
 
         class Watched(Server):
             def step(self, now: int, event: Event) -> Any:
-                told.stepped.append((told.world.now, f"n{self.sid}", event))
+                ensemble.stepped.append((ensemble.world.now, f"n{self.sid}", event))
                 return super().step(now, event)
 
         addresses = {name: config.members[config.sid - 1].host for name, config in configs.items()}
@@ -67,7 +67,7 @@ class Ensemble:
         return self.world.hosts[name]
 
     def process(self, name: str) -> SimulatedProcess:
-        """The present life of its server."""
+        """The running process of the host's server."""
         process = self.world.hosts[name].process
         assert process is not None
         return process
@@ -84,7 +84,7 @@ class Ensemble:
         self.world.run(self.world.now + round(seconds * SECOND))
 
     def until(self, condition: Callable[[], bool], seconds: float = 60) -> None:
-        """Let it go on until the condition holds, which it does within so many seconds."""
+        """Run until the condition holds; fail if that takes longer than `seconds`."""
         self.world.run_while(lambda: not condition(), self.world.now + round(seconds * SECOND))
         assert condition()
 
@@ -97,7 +97,7 @@ class Ensemble:
         return leader
 
     def carry_out(self, *faults: Fault, majority_at_s: float = 20.0, seed: int = 1) -> None:
-        """Begin a schedule of these faults: its time 0 is now."""
+        """Start a schedule of these faults: its time 0 is now."""
         schedule = Schedule(
             seed, len(self.world.hosts), majority_at_s + 10, 0.5, majority_at_s, majority_at_s + 5, faults
         )
@@ -106,12 +106,12 @@ class Ensemble:
         ).begin()
 
     def is_in_force(self, fault: str) -> bool:
-        return self._said(fault, "start", "ok") and not self._said(fault, "stop", "invoke")
+        return self._has_op(fault, "start", "ok") and not self._has_op(fault, "stop", "invoke")
 
     def is_over(self, fault: str) -> bool:
-        return self._said(fault, "stop", "ok")
+        return self._has_op(fault, "stop", "ok")
 
-    def _said(self, fault: str, step: str, kind: str) -> bool:
+    def _has_op(self, fault: str, step: str, kind: str) -> bool:
         return any(
             op.process == "nemesis" and op.type == kind and op.value["fault"] == fault and op.value["step"] == step
             for op in self.record.ops

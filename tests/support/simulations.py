@@ -23,9 +23,9 @@ RECIPE = RunRecipe(3, 3, killed_leader(), "forgets-epoch", parameters=Simulation
 """The bug: a server that starts again has forgotten the epoch that it accepted.  So the kill decides."""
 
 
-def simulate(*words: object) -> int:
-    """In this process; the exit code."""
-    with pytest.raises(SystemExit) as ended:
-        main(["simulate", *map(str, words)])
-    assert isinstance(ended.value.code, int)
-    return ended.value.code
+def simulate(*arguments: object) -> int:
+    """Run the command in this process, and return its exit code."""
+    with pytest.raises(SystemExit) as stop:
+        main(["simulate", *map(str, arguments)])
+    assert isinstance(stop.value.code, int)
+    return stop.value.code

@@ -1,4 +1,4 @@
-"""A real sshd on a loopback address, with keys of its own, that can be stopped and stunted."""
+"""A real sshd on a loopback address, with keys of its own, which tests can stop or restrict."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ DEADLINE_S = 60.0
 
 
 def make_key(path: Path, passphrase: str = "") -> str:
-    """Make a key pair at `path`; the public half."""
+    """Create a key pair at `path`, and return the public key."""
     command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", passphrase, "-f", str(path)]
     subprocess.run(command, check=True, timeout=DEADLINE_S, stdin=subprocess.DEVNULL)
     return path.with_name(path.name + ".pub").read_text().strip()
@@ -47,7 +47,7 @@ class Sshd:
                     f"HostKey {directory}/host_key",
                     f"AuthorizedKeysFile {directory}/authorized_keys",
                     "StrictModes no",
-                    # bash reads ~/.bashrc for a command over SSH, and what stands there is none of the tests' affair.
+                    # bash reads ~/.bashrc for a command over SSH, and the user's own must not affect the tests.
                     f"SetEnv HOME={directory}",
                     "UsePAM no",
                     "PasswordAuthentication no",
@@ -68,12 +68,12 @@ class Sshd:
         else:
             command = ["sh", "-c", sshd]
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
-        until = time.monotonic() + DEADLINE_S
+        deadline = time.monotonic() + DEADLINE_S
         while True:
             with contextlib.suppress(OSError), socket.create_connection((self.address, self.port), 1):
                 return
             assert self.process.poll() is None, (directory / "sshd.log").read_text()
-            assert time.monotonic() < until, "sshd did not listen"
+            assert time.monotonic() < deadline, "sshd did not listen"
             time.sleep(0.02)
 
     def write_config(self, *more: str, **changes: str) -> None:
@@ -91,15 +91,15 @@ class Sshd:
         self.config.write_text("\n".join(lines) + "\n")
 
     def sessions(self) -> list[int]:
-        """The processes that serve one connection each, with those that they in turn made."""
-        found, todo = [], [self.process.pid]
+        """The processes that serve one connection each, and their descendants."""
+        pids, todo = [], [self.process.pid]
         while todo:
             pid = todo.pop()
             with contextlib.suppress(OSError):
                 children = [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-                found += children
+                pids += children
                 todo += children
-        return found
+        return pids
 
     def signal_sessions(self, number: signal.Signals) -> None:
         for pid in self.sessions():

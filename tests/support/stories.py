@@ -1,6 +1,6 @@
-"""Histories told by hand, for the report's tests: what a run of a minute or of an hour writes, without the run.
+"""Handwritten histories, for the report's tests: what a run of a minute or of an hour writes, without the run.
 
-A `Story` is a small world in which elections always go well, unless the teller says otherwise: it keeps who runs, who
+A `Story` is a small world in which elections always go well, unless a test decides otherwise: it tracks who runs, who
 leads and what everybody's epochs are, and writes the ops that real servers and a real nemesis would have reported, in
 the shapes of docs/history.md.
 
@@ -23,7 +23,7 @@ PHASES = {"election": "election", "discovery": "discovery", "synchronization": "
 
 
 class Server:
-    """What the teller knows of one server."""
+    """The state of one server in a story."""
 
     def __init__(self, sid: int) -> None:
         self.sid = sid
@@ -38,7 +38,7 @@ class Server:
 
 
 class Story:
-    """Tells a history, op by op; times are in nanoseconds since the run began."""
+    """Builds a history, op by op; times are in nanoseconds since the run began."""
 
     def __init__(self, servers: int = 5, seed: int = 7, name: str = "a-minute", observers: int = 0) -> None:
         self.random = random.Random(seed)
@@ -140,7 +140,7 @@ class Story:
         """A whole election; returns the time at which the leader serves."""
         ms = self.random.randint
         electors = [self.servers[n] for n in (leader, *followers)]
-        chief = self.servers[leader]
+        leading = self.servers[leader]
         round_ = max(s.round for s in electors)
         votes = {
             str(s.sid): {"round": round_, "epoch": s.current_epoch, "zxid": s.last_zxid, "state": "LOOKING"}
@@ -151,11 +151,11 @@ class Story:
         self.state(
             t,
             leader,
-            f"{len(electors)} of {len(self.servers)} servers vote for server {chief.sid} in round {round_}",
+            f"{len(electors)} of {len(self.servers)} servers vote for server {leading.sid} in round {round_}",
             {"votes": votes},
             role="LEADING",
             phase="discovery",
-            leader=chief.sid,
+            leader=leading.sid,
             round=round_,
             last_zxid=best,
         )
@@ -163,11 +163,11 @@ class Story:
             self.state(
                 t + (3 + i) * MS,
                 name,
-                f"server {chief.sid} leads round {round_}",
+                f"server {leading.sid} leads round {round_}",
                 {"votes": votes},
                 role="FOLLOWING",
                 phase="discovery",
-                leader=chief.sid,
+                leader=leading.sid,
                 round=round_,
             )
         self.epoch = epoch if epoch is not None else max(self.epoch, *(s.accepted_epoch for s in electors)) + 1
@@ -182,7 +182,7 @@ class Story:
             {
                 "votes": [s.sid for s in electors],
                 "epoch_acks": acks,
-                "own": acks[str(chief.sid)],
+                "own": acks[str(leading.sid)],
                 "electors": [s.sid for s in electors],
             },
             phase="synchronization",
@@ -232,8 +232,8 @@ class Story:
         if outcome != "ok":
             self.op(start + 21 * MS, "nemesis", outcome, kind, value, error="n2: nft answered: Operation not permitted")
             return fault
-        began = {host: 8_000_000_000_000 + int(host[1:]) * S + start + 11 * MS for host in hosts}
-        self.op(start + 21 * MS, "nemesis", "ok", kind, {**value, "evidence": evidence, "began": began})
+        start_times = {host: 8_000_000_000_000 + int(host[1:]) * S + start + 11 * MS for host in hosts}
+        self.op(start + 21 * MS, "nemesis", "ok", kind, {**value, "evidence": evidence, "began": start_times})
         done = {"fault": fault, "step": "stop", "hosts": hosts, "effects": effects}
         self.op(stop, "nemesis", "invoke", kind, done)
         self.op(stop + 19 * MS, "nemesis", "ok", kind, {**done, "evidence": {h: {"rules": []} for h in hosts}})
@@ -283,17 +283,17 @@ class Story:
                 out.write(json.dumps(op, ensure_ascii=False) + "\n")
         return path
 
-    def indexes(self, **wanted: Any) -> list[int]:
+    def indexes(self, **fields: Any) -> list[int]:
         """Indexes of the ops whose value has these fields, after `sorted`."""
         return [
             op["index"]
             for op in self.ops
-            if isinstance(op["value"], dict) and all(op["value"].get(k) == v for k, v in wanted.items())
+            if isinstance(op["value"], dict) and all(op["value"].get(k) == v for k, v in fields.items())
         ]
 
 
 def a_minute(seed: int = 7, two_leaders: bool = False, hostile: str = "") -> Story:
-    """A minute on five servers: calm, a storm of faults of many kinds, and an end in two acts.
+    """A minute on five servers: warm-up, a storm of many kinds of fault, majority recovery and full recovery.
 
     With `two_leaders`, n4 is established in the epoch that n5 holds already.  With `hostile`, that text stands where
     a host may put text: in reasons, in evidence and in errors.
@@ -393,7 +393,7 @@ def a_minute(seed: int = 7, two_leaders: bool = False, hostile: str = "") -> Sto
             leader=4,
         )
 
-    # Act one: n4 and n3 stay broken for good, the majority core converges.  Act two: all.
+    # Majority recovery: n3 and n4 stay down while the others converge.  Then full recovery.
     story.fault("host-kill", 38 * S, 50 * S, ["n3", "n4"], [{"down": ["n3", "n4"]}], target="minority")
     story.stopped(38 * S + 12 * MS, "n3")
     story.stopped(38 * S + 14 * MS, "n4")

@@ -1,4 +1,4 @@
-"""A terminal to look at: a real pty, and what a person would see on it.
+"""A terminal for tests: a real pty, and what a person would see on it.
 
 Understands what our programs and a shell's line editor send: text with automatic wrapping, newline, return, backspace,
 tab, and the control sequences for moving, erasing and colours.  What has scrolled away is kept.
@@ -30,11 +30,11 @@ class Terminal:
     """Runs one program on a pty of that size."""
 
     def __init__(
-        self, words: Sequence[str], *, columns: int = 80, rows: int = 24, env: Mapping[str, str] | None = None
+        self, argv: Sequence[str], *, columns: int = 80, rows: int = 24, env: Mapping[str, str] | None = None
     ) -> None:
         self.columns, self.rows = columns, rows
         self.lines: list[str] = [""]
-        """Everything that stands there, with what scrolled away."""
+        """Every line, including those that scrolled away."""
         self.sent = ""
         """Every character that the program wrote."""
         self._row = self._column = 0
@@ -45,7 +45,7 @@ class Terminal:
         self.modes = termios.tcgetattr(self.slave)
         """The terminal's modes before the program began."""
         self.process = subprocess.Popen(
-            list(words), stdin=self.slave, stdout=self.slave, stderr=self.slave, start_new_session=True,
+            list(argv), stdin=self.slave, stdout=self.slave, stderr=self.slave, start_new_session=True,
             preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),  # noqa: PLW1509 - its controlling terminal
             env={**os.environ, "TERM": "xterm", **(env or {})},
         )  # fmt: skip
@@ -63,7 +63,7 @@ class Terminal:
         os.close(self.slave)
 
     def resize(self, columns: int, rows: int) -> None:
-        """Another size; what stands there is wrapped anew, as terminals do."""
+        """Another size; the lines are wrapped again, as terminals do."""
         fcntl.ioctl(self.master, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
         if columns < self.columns:
             wrapped: list[str] = []
@@ -80,25 +80,25 @@ class Terminal:
         os.write(self.master, text.encode())
 
     def read(self, for_s: float) -> None:
-        """Take in what is written within that time."""
+        """Read what the program writes within that time."""
         end = time.monotonic() + for_s
-        while (left := end - time.monotonic()) > 0:
-            if not select.select([self.master], [], [], left)[0]:
+        while (remaining_s := end - time.monotonic()) > 0:
+            if not select.select([self.master], [], [], remaining_s)[0]:
                 return
             try:
-                got = os.read(self.master, 65536)
+                chunk = os.read(self.master, 65536)
             except OSError:
                 return
-            self._bytes += got
+            self._bytes += chunk
             text = self._bytes.decode("utf-8", "ignore")
             self._bytes = b"" if text.encode() == self._bytes else self._bytes[len(text.encode()) :]
             self.sent += text
             self._feed(text)
 
-    def until(self, what: Callable[[], object], why: str, deadline_s: float = 60) -> None:
+    def until(self, condition: Callable[[], object], why: str, deadline_s: float = 60) -> None:
         """Wait for something to be seen."""
         end = time.monotonic() + deadline_s
-        while not what():
+        while not condition():
             assert time.monotonic() < end, f"{why}; the terminal shows:\n" + "\n".join(self.lines)
             self.read(0.05)
         for _ in range(20):  # what is being written, such as the rest of a frame
@@ -118,10 +118,10 @@ class Terminal:
     @property
     def screen(self) -> list[str]:
         """The rows that a person sees, without empty ones at the end."""
-        seen = [line.rstrip() for line in self.lines[-self.rows :]]
-        while seen and not seen[-1]:
-            seen.pop()
-        return seen
+        rows = [line.rstrip() for line in self.lines[-self.rows :]]
+        while rows and not rows[-1]:
+            rows.pop()
+        return rows
 
     def shows(self, text: str) -> bool:
         return any(text in line for line in self.screen)
@@ -169,27 +169,27 @@ class Terminal:
         while len(self.lines) <= self._row:
             self.lines.append("")
 
-    def _control(self, numbers: str, what: str) -> None:
+    def _control(self, numbers: str, command: str) -> None:
         number = int(numbers) if numbers.isdecimal() else 0
-        if what == "A":
+        if command == "A":
             self._row = max(0, len(self.lines) - self.rows, self._row - (number or 1))
-        elif what == "B":
+        elif command == "B":
             self._row += number or 1
-        elif what == "C":
+        elif command == "C":
             self._column += number or 1
-        elif what == "D":
+        elif command == "D":
             self._column = max(0, self._column - (number or 1))
-        elif what == "G":
+        elif command == "G":
             self._column = max(0, number - 1)
-        elif what == "H":
+        elif command == "H":
             self._row, self._column = max(0, len(self.lines) - self.rows), 0
-        elif what == "J":
+        elif command == "J":
             if number == 0:
                 self.lines[self._row] = self.lines[self._row][: self._column]
                 del self.lines[self._row + 1 :]
             else:
                 self.lines = [""]
                 self._row = self._column = 0
-        elif what == "K" and number == 0:
+        elif command == "K" and number == 0:
             self.lines[self._row] = self.lines[self._row][: self._column]
         self._grow()

@@ -14,9 +14,10 @@ from onethrone.harness.cli.onethrone import main
 from onethrone.harness.serve import pages
 from onethrone.harness.serve.catalogue import Catalogue, Query
 from onethrone.harness.serve.tree import Tree
-from tests.fuzz.box import HERE, STARTED, Corpus
+from tests.fuzz.box import STARTED, Corpus
 from tests.fuzz.prepared import prepared
 from tests.fuzz.saved import MEASURED, SUM
+from tests.support.paths import ROOT
 
 DEEP = 5000 * "["
 COMPARE, JOURNAL = "compare night night", "night/campaign.jsonl"
@@ -34,7 +35,7 @@ def corpus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Corpus]:
 @pytest.fixture(autouse=True)
 def _in_a_copy(corpus: Corpus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(shutil.copytree(corpus.saved, tmp_path / "saved"))
-    shutil.copy(HERE.parent / "examples/redis-sentinel.toml", "thing.toml")
+    shutil.copy(ROOT / "examples/redis-sentinel.toml", "thing.toml")
     Path("log").write_text('onethrone> {"answer": "", "at_s": 1, "took_s": 1}\n')
 
 
