@@ -14,7 +14,7 @@ from onethrone.harness.campaign.plan import CampaignPlan, fits, hosts_of, mixes_
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
-from onethrone.harness.runs.cluster import cluster
+from onethrone.harness.runs.cluster import open_cluster
 from onethrone.harness.systems.base import ServerPort
 
 
@@ -26,7 +26,7 @@ def check(plan: CampaignPlan, say: Callable[[str], None]) -> None:
         say(f"checking the hosts of {ensemble}")
         for run in _runs(plan, ensemble):
             try:
-                with cluster(run, Progress(quiet=True)):
+                with open_cluster(run, Progress(quiet=True)):
                     pass
             except (UsageError, HostError) as error:
                 problems += [f"[hosts] ensembles: {ensemble}: {sentence}" for sentence in _problems(error)]

@@ -22,7 +22,7 @@ from onethrone.harness.export.edn import edn
 from onethrone.harness.export.perfetto import perfetto
 from onethrone.harness.export.shiviz import shiviz
 from onethrone.harness.replay.messages import Message
-from onethrone.harness.runs.unreadable import LEVELS_MAX, nests
+from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
 
 FORMATS = ("edn", "perfetto", "shiviz")
 _FOR_EVER = 1 << 62
@@ -87,7 +87,7 @@ def _ops(history: History) -> Iterator[Op]:
     """The ops, one at least: a file without any was not written by a run."""
     op = None
     for line, op in enumerate(history, 1):
-        if nests(op.value) or nests(op.more):
+        if nests_too_deep(op.value) or nests_too_deep(op.more):
             raise HistoryError(history.path, line, f"it nests more than {LEVELS_MAX} levels")
         yield op
     if op is None:

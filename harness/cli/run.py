@@ -136,7 +136,7 @@ def run(
     schedule = folders.resolve(schedule) if schedule is not None else None  # `latest` may move while we read
     stance = given_trust(trusted, hosts, ssh_config, system)
     foreign = _untrusted(plan_path, schedule, hosts, stance) if dry_run else None
-    if foreign and any(item.reaches_plug_in for item in foreign.brought):
+    if foreign and any(item.reaches_plug_in for item in foreign.unsafe):
         return _dry_run_unloaded(foreign, schedule, as_json)
     plan, said = source_plan(plan_path, schedule, hosts, stance._replace(granted=trusted or dry_run))
     plan = _reached(plan, ssh_config, ssh)

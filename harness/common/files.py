@@ -2,9 +2,9 @@
 
 A path may lead to a pipe, which never begins, to a device, which never ends, or to a file that does not fit into
 memory.  Nothing opens such a path in any other way than through here (a history: `checker.history`).  What is wrong is
-an OSError whose `strerror` says so in words, so an error of the file system and an error of ours read alike.
+an OSError with a readable `strerror`, so an error of the file system and an error of ours read alike.
 
-What we write in one piece is there as a whole or not at all (`put`).
+What we write in one piece is there as a whole or not at all (`write_atomically`).
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ def read(path: Path, bytes_max: int = JSON_BYTES_MAX) -> bytes:
 
 def walk(folder: Path) -> Iterator[Path]:
     """Everything below a folder, at any depth, without following links.  Raises OSError."""
-    waiting = [folder]
-    while waiting:
-        for path in waiting.pop().iterdir():
+    pending = [folder]
+    while pending:
+        for path in pending.pop().iterdir():
             yield path
             if not path.is_symlink() and path.is_dir():
-                waiting.append(path)
+                pending.append(path)
 
 
 def temporary_path(path: Path) -> Path:
@@ -56,9 +56,9 @@ def temporary_path(path: Path) -> Path:
 
 def write_atomically(path: Path, data: bytes) -> None:
     """Write the whole file or none of it.  Raises OSError."""
-    half = temporary_path(path)
+    partial_path = temporary_path(path)
     try:
-        half.write_bytes(data)
-        half.replace(path)
+        partial_path.write_bytes(data)
+        partial_path.replace(path)
     finally:
-        half.unlink(missing_ok=True)
+        partial_path.unlink(missing_ok=True)

@@ -15,13 +15,13 @@ def report_path(path: Path) -> Path:
     return path.with_name("report.html" if path.name in FILE_NAMES else f"{path.stem}.html")
 
 
-def rerun_command(path: Path, called: str = "") -> str:
+def rerun_command(path: Path, display_name: str = "") -> str:
     """What runs it again: the run's own schedule, or, where there is only a history, its verdict.
 
-    `called`: what the command is to call the run's folder, if not by its path.
+    `display_name`: what the command is to call the run's folder, if not by its path.
     """
     folder = path if path.is_dir() else path.parent
-    name = called or str(folder)
+    name = display_name or str(folder)
     if (folder / "simulated.json").exists():
         return shlex.join(["onethrone", "simulate", "--schedule", name])
     if (folder / "schedule.json").exists():

@@ -1,11 +1,12 @@
-"""Signals while a block of the controller's code lasts: who hears them, and that the former handlers come back.
+"""Temporary signal handlers, and waits that a signal can interrupt.
 
 with handled((signal.SIGTERM, signal.SIGHUP), interrupt):
     ...                                               # both end it as Ctrl-C does
 
 Python calls a handler in the main thread, between two of its steps.  A signal that comes while that thread is on its
-way into a wait, or that the kernel gives to another thread, is heard only when the wait is over: of 230 searches that
-were interrupted at such a moment, 10 went on.  So no wait of the main thread is long (`slices`, `completed`, `thread_map`).
+way into a wait, or that the kernel gives to another thread, is handled only when the wait is over: of 230 searches that
+were interrupted at such a moment, 10 went on.  So the main thread waits in `slices`, also in `completed` and
+`thread_map`.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from types import FrameType
 from typing import TypeVar
 
 T = TypeVar("T")
-Each = TypeVar("Each")
+Item = TypeVar("Item")
 
 TERMINATING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """What ends a command: Ctrl-C, `kill`, and a terminal that is closed."""
 
 MAX_WAIT_S = 0.5
-"""Maximum seconds until the main thread hears a signal that did not end its wait."""
+"""Maximum seconds until the main thread handles a signal that did not end its wait."""
 
 
 @contextlib.contextmanager
@@ -39,8 +40,8 @@ def handled(numbers: Sequence[signal.Signals], handler: Callable[[int, FrameType
     try:
         yield
     finally:
-        for number, former in before.items():
-            signal.signal(number, former)
+        for number, previous in before.items():
+            signal.signal(number, previous)
 
 
 def interrupt(number: int, _: FrameType | None) -> None:
@@ -49,29 +50,28 @@ def interrupt(number: int, _: FrameType | None) -> None:
 
 
 def slices(wait_s: float) -> Iterator[float]:
-    """A long wait of the main thread, in waits (s) between which signals are heard; there is at least one.
+    """A long wait of the main thread, in waits (s) between which signals are handled; there is at least one.
 
     any(event.wait(slice_s) for slice_s in slices(3600))
     """
     until = time.monotonic() + wait_s
     yield min(max(0.0, wait_s), MAX_WAIT_S)
-    while (left_s := until - time.monotonic()) > 0:
-        yield min(left_s, MAX_WAIT_S)
+    while (remaining_s := until - time.monotonic()) > 0:
+        yield min(remaining_s, MAX_WAIT_S)
 
 
 def completed(futures: Iterable[Future[T]]) -> Iterator[Future[T]]:
-    """Each when it is done, the first one first, in waits between which signals are heard."""
-    left = set(futures)
-    while left:
-        done, left = wait(left, MAX_WAIT_S, FIRST_COMPLETED)
+    """Each when it is done, the first one first, in waits between which signals are handled."""
+    pending = set(futures)
+    while pending:
+        done, pending = wait(pending, MAX_WAIT_S, FIRST_COMPLETED)
         yield from done
 
 
-def thread_map(do: Callable[[Each], T], of: Collection[Each], at_once: int = 10) -> list[T]:
-    """The result of `do` for each item, in order, from a thread pool.  After the first failure, which is raised, and
-    after a signal, no more are begun."""
-    with ThreadPoolExecutor(at_once) as pool:
-        futures = [pool.submit(do, each) for each in of]
+def thread_map(function: Callable[[Item], T], items: Collection[Item], workers: int = 10) -> list[T]:
+    """Like `map`, on a thread pool.  No more calls start after a signal, or after a failure, which is raised."""
+    with ThreadPoolExecutor(workers) as pool:
+        futures = [pool.submit(function, item) for item in items]
         try:
             for future in completed(futures):
                 future.result()

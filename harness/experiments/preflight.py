@@ -29,7 +29,7 @@ from onethrone.harness.experiments.failover.schedules import workload
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, host_names
 from onethrone.harness.report.violations import PROMISES
-from onethrone.harness.runs.dry_run import RUN, system_there
+from onethrone.harness.runs.dry_run import RUN, locate_system
 from onethrone.harness.runs.run import RunOutcome, execute
 from onethrone.harness.runs.scheduling import limits_of, run_op_value
 from onethrone.nemesis.faults import Fault
@@ -109,7 +109,7 @@ def prepare(plan: Plan, *, cold_start: bool) -> PreparedRun:
 
     Servers that run already are looked for on their hosts: the schedule depends on their time-outs.
     """
-    system, ensemble = system_there(plan, f"{plan.hosts.directory}/{RUN}")
+    system, ensemble = locate_system(plan, f"{plan.hosts.directory}/{RUN}")
     profile, names, wanted = system.profile(), host_names(plan), plan.nemesis.kinds
     run = run_op_value(plan, system, ensemble)
     left_out = {} if cold_start else {COLD_START: "not asked for: --cold-start"}

@@ -97,7 +97,7 @@ class HostTrials:
             folder.mkdir(parents=True, exist_ok=True)
             (folder / TRIED).touch()  # marks the folder as a search's, even if the first run is interrupted
         except OSError as error:
-            raise UsageError(f"{folder}: no run can be kept there: {error.strerror}") from None
+            raise UsageError(f"{folder}: no run can be saved there: {error.strerror}") from None
 
     def __call__(self, case: Case) -> Seeds:
         """See `harness.shrink.search.Fails`.  Hosts have no seeds, so 0 stands for a failure."""

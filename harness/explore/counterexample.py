@@ -220,7 +220,7 @@ class PathRunner:
 
     def _report(self, real: _RealServer, f: str, value: Any) -> None:
         real.events += 1
-        self.record.heard(real.name, f, value, controller_ns=self.now, host_time=self.now, error_ns=0)
+        self.record.append_report(real.name, f, value, controller_ns=self.now, host_time=self.now, error_ns=0)
 
     def _die(self, real: _RealServer) -> None:
         fault = Fault(f"f{len(self.faults) + 1}", "kill", self._since_begin(), targets="follower")

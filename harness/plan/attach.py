@@ -39,9 +39,9 @@ def attach_problems(attach: AttachPlan) -> list[Problem]:
         return []
     if len(ways) != 1:
         return [Problem("attach", "unit, container, pid_file", "give one of them")]
-    found = [Problem("attach", key, "begins with '-'") for key in ways if getattr(attach, key).startswith("-")]
+    problems = [Problem("attach", key, "begins with '-'") for key in ways if getattr(attach, key).startswith("-")]
     if attach.pid_file and not attach.log:
-        found.append(Problem("attach", "log", "is missing, and a pid file does not say where it is"))
+        problems.append(Problem("attach", "log", "is missing, and a pid file does not say where it is"))
     if attach.start and not attach.pid_file:
-        found.append(Problem("attach", "start", f"is for a pid_file; {ways[0]} says itself how it is started"))
-    return found
+        problems.append(Problem("attach", "start", f"is for a pid_file; {ways[0]} says itself how it is started"))
+    return problems

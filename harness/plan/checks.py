@@ -1,6 +1,6 @@
-"""What cannot be carried out of a plan, said before anything is made.
+"""Finds everything that would keep a plan from running, before anything is created.
 
-A range of a single number stands in its type (`msgspec.Meta`), and `out_of_range` looks at all of them.  What follows
+A range of a single number stands in its type (`msgspec.Meta`), and `out_of_range` checks all of them.  What follows
 from several keys, or from the system under test, has a function here.
 """
 
@@ -47,38 +47,38 @@ def check(plan: Plan, where: Path | str) -> Plan:
 def problems(plan: Plan) -> list[Problem]:
     """Everything that is wrong with a plan."""
     ensemble = plan.ensemble
-    found = [*_wrong_places(plan), *out_of_range(plan), *_wrong_text(plan)]
-    found += [
+    result = [*_directory_problems(plan), *out_of_range(plan), *_encoding_problems(plan)]
+    result += [
         Problem("nemesis", "kinds", f"there is no {kind!r}{did_you_mean(kind, KINDS)}")
         for kind in plan.nemesis.kinds
         if kind not in KINDS
     ]
-    found += [Problem("nemesis", "kinds", what) for what in _wrong_together(plan)]
+    result += [Problem("nemesis", "kinds", message) for message in _incompatible_kinds(plan)]
     try:
         names = host_names(plan)
     except UsageError as error:
-        found.append(Problem("hosts", "", f"{error.message}. {error.remedy}".rstrip(". ")))
+        result.append(Problem("hosts", "", f"{error.message}. {error.remedy}".rstrip(". ")))
         plan = plan.replace(hosts=HostsPlan(simulated=MIN_PARTICIPANTS))  # for what does not depend on the hosts
     else:
-        found += address_problems(plan.hosts.network, plan.hosts.addresses, names)
-        strangers = [host for host in plan.hosts.systems if host not in names]
-        found += [Problem("hosts", "systems", f"{host} is not one of the hosts") for host in strangers]
-        strangers = [host for host in plan.nemesis.never if host not in names]
-        found += [Problem("nemesis", "never", f"{host} is not one of the hosts") for host in strangers]
-        found += [
-            Problem("ensemble" if key else "", key, what)
-            for key, what in voter_problems(names, ensemble.observers, ensemble.groups, ensemble.weights)
+        result += address_problems(plan.hosts.network, plan.hosts.addresses, names)
+        unknown = [host for host in plan.hosts.systems if host not in names]
+        result += [Problem("hosts", "systems", f"{host} is not one of the hosts") for host in unknown]
+        unknown = [host for host in plan.nemesis.never if host not in names]
+        result += [Problem("nemesis", "never", f"{host} is not one of the hosts") for host in unknown]
+        result += [
+            Problem("ensemble" if key else "", key, message)
+            for key, message in voter_problems(names, ensemble.observers, ensemble.groups, ensemble.weights)
         ]
-    found += _wrong_attach(plan)
+    result += _attach_problems(plan)
     try:
         system = system_of(plan)
     except UsageError as error:
         table, key = ("hosts", "systems") if plan.hosts.systems else ("", "system")
-        return [*found, Problem(table, key, str(error))]
-    return [*found, *_wrong_settings(plan), *_wrong_for(system, plan)]
+        return [*result, Problem(table, key, str(error))]
+    return [*result, *_settings_problems(plan), *_system_problems(system, plan)]
 
 
-def _wrong_text(plan: Plan) -> Iterator[Problem]:
+def _encoding_problems(plan: Plan) -> Iterator[Problem]:
     """An option may hold bytes that the plan's file cannot."""
     try:
         msgspec.json.encode(plan, enc_hook=str)
@@ -86,7 +86,7 @@ def _wrong_text(plan: Plan) -> Iterator[Problem]:
         yield Problem("", "", f"{error.object!r} is not text in UTF-8")
 
 
-def _wrong_together(plan: Plan) -> Iterator[str]:
+def _incompatible_kinds(plan: Plan) -> Iterator[str]:
     """Kinds that cannot be drawn from on hosts.
 
     A given schedule may have none of them.  A simulated run can do them all.
@@ -98,40 +98,40 @@ def _wrong_together(plan: Plan) -> Iterator[str]:
                 yield f"{kind}: {clock_permission.NOT_ALLOWED}"
 
 
-def _wrong_attach(plan: Plan) -> list[Problem]:
+def _attach_problems(plan: Plan) -> list[Problem]:
     """What is wrong with servers that run already, and what cannot be asked of them."""
-    found = attach.attach_problems(plan.attach)
+    result = attach.attach_problems(plan.attach)
     if plan.attach.wanted:
         if plan.hosts.make or plan.hosts.simulated:
-            found.append(
+            result.append(
                 Problem("attach", "", "hosts that are made for a run have no servers yet; name hosts that exist")
             )
-        found += [
+        result += [
             Problem("ensemble", key, "leave it out, as [attach] takes servers as they are")
             for key in plan.ensemble.__struct_fields__
             if getattr(plan.ensemble, key)
         ]
         if plan.hosts.systems:
-            found.append(Problem("hosts", "systems", "leave it out, as [attach] takes servers of one system"))
+            result.append(Problem("hosts", "systems", "leave it out, as [attach] takes servers of one system"))
         if not issubclass(registry.load(plan.system), SupportsAttach):
-            found.append(Problem("attach", "", f"{plan.system} cannot be attached; a system in a TOML file can"))
-    return found
+            result.append(Problem("attach", "", f"{plan.system} cannot be attached; a system in a TOML file can"))
+    return result
 
 
 # ---- hosts, voters ---------------------------------------------------------------------------------------------------
 
 
-def _wrong_places(plan: Plan) -> list[Problem]:
-    found, directory = [], plan.hosts.directory
+def _directory_problems(plan: Plan) -> list[Problem]:
+    result, directory = [], plan.hosts.directory
     if not _DIRECTORY.fullmatch(directory) or ".." in directory:
-        found.append(
+        result.append(
             Problem("hosts", "directory", f"an absolute path of letters, digits, '.', '_', '-', not {directory!r}")
         )
     if len(directory) + len(plan.name) > MAX_PATH:
-        found.append(
+        result.append(
             Problem("", "name", f"at most {MAX_PATH} characters together with [hosts] directory; take a shorter name")
         )
-    return found
+    return result
 
 
 def voter_problems(
@@ -144,7 +144,9 @@ def voter_problems(
     voters = [server for server in servers if server not in observers]
     grouped = [server for group in groups for server in group]
     for key, listed in (("observers", observers), ("groups", grouped), ("weights", weights)):
-        yield from ((key, f"{_named(server)} is not one of the servers") for server in listed if server not in servers)
+        yield from (
+            (key, f"{_server_name(server)} is not one of the servers") for server in listed if server not in servers
+        )
     if servers and len(voters) < MIN_PARTICIPANTS:
         yield (
             "",
@@ -157,7 +159,7 @@ def voter_problems(
         yield "weights", "they count within groups only; give groups"
     elif grouped:
         yield from (
-            ("weights", f"{_named(server)} is in no group")
+            ("weights", f"{_server_name(server)} is in no group")
             for server in weights
             if server in servers and server not in grouped
         )
@@ -165,34 +167,37 @@ def voter_problems(
             yield "weights", "all are 0, so no server can be elected"
 
 
-def _named(server: str | int) -> str:
+def _server_name(server: str | int) -> str:
     return server if isinstance(server, str) else f"server {server}"
 
 
 # ---- the system ------------------------------------------------------------------------------------------------------
 
 
-def _wrong_settings(plan: Plan) -> list[Problem]:
+def _settings_problems(plan: Plan) -> list[Problem]:
     settings, at = plan.system_settings, f"system.{plan.system}"
     if settings is None:
         return []
-    found = out_of_range(settings, at)
-    return found + [
-        Problem(at, "", what) for what in (settings.problems() if isinstance(settings, SupportsValidation) else ())
+    result = out_of_range(settings, at)
+    return result + [
+        Problem(at, "", message)
+        for message in (settings.problems() if isinstance(settings, SupportsValidation) else ())
     ]
 
 
-def _wrong_for(system: System, plan: Plan) -> list[Problem]:
+def _system_problems(system: System, plan: Plan) -> list[Problem]:
     """What this system cannot be or do."""
-    found, profile, bug = [], system.profile(), plan.ensemble.bug
+    result, profile, bug = [], system.profile(), plan.ensemble.bug
     if plan.ensemble.observers and not profile.observers:
-        found.append(Problem("ensemble", "observers", f"{profile.name} has none"))
+        result.append(Problem("ensemble", "observers", f"{profile.name} has none"))
     if plan.ensemble.groups and not profile.groups:
-        found.append(Problem("ensemble", "groups", f"{profile.name} counts majorities only"))
+        result.append(Problem("ensemble", "groups", f"{profile.name} counts majorities only"))
     refused = {kind: why for host in host_names(plan) for kind, why in system.unsupported_faults(host).items()}
-    found += [Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused]
+    result += [
+        Problem("nemesis", "kinds", f"{kind}: {refused[kind]}") for kind in plan.nemesis.kinds if kind in refused
+    ]
     if bug and not profile.bugs:
-        found.append(Problem("ensemble", "bug", f"no bug can be planted in {profile.name}, so not {bug} either"))
+        result.append(Problem("ensemble", "bug", f"no bug can be planted in {profile.name}, so not {bug} either"))
     elif bug and bug not in profile.bugs:
-        found.append(Problem("ensemble", "bug", f"there is no {bug!r}{did_you_mean(bug, profile.bugs)}"))
-    return found
+        result.append(Problem("ensemble", "bug", f"there is no {bug!r}{did_you_mean(bug, profile.bugs)}"))
+    return result

@@ -1,4 +1,4 @@
-"""The file of a run's plan: written; and read, and refused with everything that is wrong with it at once."""
+"""Reads and saves the file of a run's plan.  A bad file is refused with all of its problems at once."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _VOTERS = ("observers", "groups", "weights")
 def read(path: Path) -> Plan:
     """Read a plan as data, whoever wrote it: nothing is imported or executed.  Raises UsageError.
 
-    The result is for looking at.  A plan that is to be carried out comes from `load`.
+    The result is only for display.  To run a plan, use `load`.
     """
     problems: list[Problem] = []
     plan = document.decode(document.read(path, Plan, saved=True), Plan, problems, as_data=True)
@@ -37,7 +37,7 @@ def load(
     also: Iterable[UnsafeValue] = (),
     resumed: Path | None = None,
 ) -> Plan:
-    """Read a plan to carry it out, and import its plug-in.  Raises UsageError; see `trust.admit` for the arguments.
+    """Read a plan to run it, and import its plug-in.  Raises UsageError; see `trust.admit` for the arguments.
 
     A plan of which every key could be read is not checked yet (`harness.plan.checks`): options of the command line may
     still change it.
@@ -47,8 +47,10 @@ def load(
     admitted = trust.admit(path, parsed, trusted, of_run=of_run, also=also, resumed=resumed)
     plan = document.decode(admitted, Plan, problems)
     if problems:
-        found = independent(problems, checks.problems(plan))
-        toml.refuse(path, [*problems, *(what for what in found if "hosts" in admitted or what.key_path != ("hosts",))])
+        others = independent(problems, checks.problems(plan))
+        toml.refuse(
+            path, [*problems, *(problem for problem in others if "hosts" in admitted or problem.key_path != ("hosts",))]
+        )
     return _with_paths(plan, path)
 
 
@@ -71,34 +73,34 @@ def save(plan: Plan, path: Path) -> None:
     The plan counts as this user's own from now on (`trust.write`).  Raises OSError.
     """
     if plan.system.endswith(registry.FILE):
-        kept = path.parent / Path(plan.system).name
-        if not (kept.exists() and kept.samefile(plan.system)):
-            shutil.copy(plan.system, kept)
-        plan = plan.replace(system=kept.name, system_settings=registry.load(plan.system).Settings())
+        copy = path.parent / Path(plan.system).name
+        if not (copy.exists() and copy.samefile(plan.system)):
+            shutil.copy(plan.system, copy)
+        plan = plan.replace(system=copy.name, system_settings=registry.load(plan.system).Settings())
     trust.write(path, plan.to_toml())
 
 
-def independent(unreadable: Iterable[Problem], found: Iterable[Problem]) -> Iterator[Problem]:
-    """Those of the problems `found` that do not merely follow from keys that could not be read.
+def independent(unreadable: Iterable[Problem], others: Iterable[Problem]) -> Iterator[Problem]:
+    """Those of the `others` that do not merely follow from keys that could not be read.
 
     Such a key counts as not given, so a check may miss it: without a readable `[hosts] names` there are no hosts.
     """
-    spoiled = [problem.key_path for problem in unreadable]
-    for problem in found:
-        if not any(_follows(problem.key_path, key) for key in spoiled):
+    bad_keys = [problem.key_path for problem in unreadable]
+    for problem in others:
+        if not any(_may_follow_from(problem.key_path, key) for key in bad_keys):
             yield problem
 
 
-def _follows(place: KeyPath, key: KeyPath) -> bool:
-    """Whether a problem in this place may come from this key alone."""
-    if place and place[0].startswith("settings ") and place[:1] == key[:1]:
-        place, key = place[1:], key[1:]
-    if place == key:
+def _may_follow_from(key_path: KeyPath, key: KeyPath) -> bool:
+    """Whether a problem at this key path may come from this key alone."""
+    if key_path and key_path[0].startswith("settings ") and key_path[:1] == key[:1]:
+        key_path, key = key_path[1:], key[1:]
+    if key_path == key:
         return True
     of_hosts = key[:1] == ("hosts",)
     of_voters = key[:1] == ("ensemble",) and key[-1] in ("ensemble", *_VOTERS)
-    if place == ("hosts",):
+    if key_path == ("hosts",):
         return of_hosts
-    if not place or (place[:1] == ("ensemble",) and place[-1] in _VOTERS):
+    if not key_path or (key_path[:1] == ("ensemble",) and key_path[-1] in _VOTERS):
         return of_hosts or of_voters
-    return place == ("ensemble", "bug") and key == ("system",)
+    return key_path == ("ensemble", "bug") and key == ("system",)

@@ -36,18 +36,18 @@ def draw(
     `cannot` kinds that make no sense for the system, `events` those that it reports, for which some faults wait
     (`triggers`).  For `isolate_leader` see `nemesis.storm.draw`.  Raises ScheduleError.
     """
-    about = msgspec.convert(run, schema.RunOp)
+    run_op = msgspec.convert(run, schema.RunOp)
     if cannot:
-        kinds = [kind for kind in kinds or _able(capabilities) if kind not in cannot]
+        kinds = [kind for kind in kinds or _possible_kinds(capabilities) if kind not in cannot]
     return storm.draw(
         run["seed"],
-        len(about.voters),
+        len(run_op.voters),
         duration_s,
         capabilities=capabilities,
         kinds=kinds,
         detect_s=detect_s,
         recovery_s=recovery_phase_s(run),
-        tolerated_failures=about.quorums().tolerated_failures(),
+        tolerated_failures=run_op.quorums().tolerated_failures(),
         settle_s=storm.SETTLE_S + boot_s,
         restart_s=restart_s,
         lasting=lasting,
@@ -58,10 +58,10 @@ def draw(
 
 
 def recovery_phase_s(run: Mapping[str, Any]) -> float:
-    """The length of an act at the end: a third longer than the claimed bounds, or it could prove nothing."""
-    about = msgspec.convert(run, schema.RunOp)
-    stepping_down_ns = 0 if "stepping-down" in about.unjudged else stepping_down.bound_ns(about)
-    return round(4 / 3 * max(convergence.bound_ns(about), stepping_down_ns) / 1e9, 3)
+    """The length of each recovery phase: a third longer than the claimed bounds, or it could prove nothing."""
+    run_op = msgspec.convert(run, schema.RunOp)
+    stepping_down_ns = 0 if "stepping-down" in run_op.unjudged else stepping_down.bound_ns(run_op)
+    return round(4 / 3 * max(convergence.bound_ns(run_op), stepping_down_ns) / 1e9, 3)
 
 
 def check_events(schedule: Schedule, events: Collection[str], where: str) -> None:
@@ -75,5 +75,5 @@ def check_events(schedule: Schedule, events: Collection[str], where: str) -> Non
             )
 
 
-def _able(capabilities: Collection[str]) -> list[str]:
+def _possible_kinds(capabilities: Collection[str]) -> list[str]:
     return [kind for kind in default_kinds() if not KINDS[kind].needs or KINDS[kind].needs in capabilities]

@@ -100,7 +100,7 @@ def on_hosts(hosts: HostsPlan, spec: HostSpec) -> HostsPlan:
         network="" if spec.provisioned else hosts.network,
         addresses={}
         if spec.provisioned
-        else {name: one for name, one in hosts.addresses.items() if name in spec.names},
+        else {name: address for name, address in hosts.addresses.items() if name in spec.names},
         power_command="" if spec.provisioned else hosts.power_command,
         allow_host_clock=hosts.allow_host_clock and spec.names == hosts.names,
         make=spec.text if spec.provisioned else "",

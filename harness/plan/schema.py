@@ -21,7 +21,7 @@ names it.  A key that ends in `_s` takes seconds, or a length of time such as "1
     limit_s = "1m"
 
 A run writes its complete plan into its folder, so `onethrone run --plan RUN/plan.toml` is the same run once more.
-`harness.plan.file` reads the file, `harness.plan.checks` refuses what cannot be carried out.
+`harness.plan.file` reads the file, `harness.plan.checks` refuses what cannot run.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class TimePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How long things may take, in seconds."""
 
     limit_s: Annotated[float, Meta(gt=0, le=WEEK_S)] | None = None
-    """From the first established leader to the end of the last act.  None: the system's default."""
+    """From the first established leader to the end of full recovery.  None: the system's default."""
     start_s: UpToADay = 60.0
     """For the hosts, injectors and servers to be up."""
     collect_s: UpToADay = 60.0
@@ -79,18 +79,18 @@ class NemesisPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     kinds: tuple[str, ...] = ()
     """The kinds of fault to draw from; empty is every usual kind that the hosts can do."""
     lease_s: UpToADay = 30.0
-    """How long a host keeps its faults without hearing from the controller."""
+    """How long a host keeps its faults without contact with the controller."""
     schedule: str = ""
-    """A schedule to carry out as it is, instead of one drawn from the seed."""
+    """A schedule to run as it is, instead of one drawn from the seed."""
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
-    """The chance that a fault of one server waits for an event of the system, such as "elected", instead of a time."""
+    """The probability that a fault of one server waits for an event, such as "elected", instead of a time."""
     max_down: Annotated[int, Meta(ge=1, le=99)] | None = None
     """Maximum number of servers that are broken, or have not rejoined.  None: whatever the schedule wants."""
     never: tuple[str, ...] = ()
     """Hosts on which no fault does anything."""
     settle_s: UpToADay | None = None
-    """Before each fault and each phase, wait until every server follows one leader, at most this long.  What is left of
-    the schedule comes later by as much.  None: everything comes at its time."""
+    """Before each fault and each phase, wait until every server follows one leader, at most this long.  The rest of
+    the schedule is delayed by as much.  None: no waiting."""
 
 
 class WorkloadPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -149,12 +149,12 @@ def system_name(plan: Plan) -> str:
     return mixed.name(plan.hosts.systems.get(name, plan.system) for name in host_names(plan))
 
 
-def ensemble_of(plan: Plan, places: Mapping[str, Node] | None = None) -> Ensemble:
-    """Who takes part; without `places`, as it is known before there are hosts."""
-    if places is None:
-        places = {name: Node(name, sid) for sid, name in enumerate(host_names(plan), 1)}
-    who = plan.ensemble
-    return Ensemble(places, who.observers, who.groups, who.weights, who.bug)
+def ensemble_of(plan: Plan, nodes: Mapping[str, Node] | None = None) -> Ensemble:
+    """Who takes part; without `nodes`, as it is known before there are hosts."""
+    if nodes is None:
+        nodes = {name: Node(name, sid) for sid, name in enumerate(host_names(plan), 1)}
+    ensemble = plan.ensemble
+    return Ensemble(nodes, ensemble.observers, ensemble.groups, ensemble.weights, ensemble.bug)
 
 
 def system_of(plan: Plan, ensemble: Ensemble | None = None) -> System:

@@ -21,9 +21,11 @@ def with_settings(plan: Plan, changes: Iterable[str], option: str = "--set") -> 
     except UsageError as error:
         raise UsageError(error.message, where=option) from None
     problems: list[Problem] = []
-    given = toml.decode(table, settings, problems)
+    decoded = toml.decode(table, settings, problems)
     toml.refuse("", [Problem("", "", f"{option} {problem}") for problem in problems])
     if not table:
         return plan
     before = plan.system_settings or settings()
-    return plan.replace(system_settings=msgspec.structs.replace(before, **{key: getattr(given, key) for key in table}))
+    return plan.replace(
+        system_settings=msgspec.structs.replace(before, **{key: getattr(decoded, key) for key in table})
+    )

@@ -1,13 +1,13 @@
-"""A run's folder is data: what a plan brings with it beyond data, and when that may be used.  See SECURITY.md.
+"""A run's folder is data: which values of a plan are unsafe, and when they may be used.  See SECURITY.md.
 
 The rules:
 
-1.  A plan *brings* every text that is not known to be plain data (`_DATA`): plug-ins, described systems, commands,
+1.  Every string that is not known to be plain data (`_DATA`) is *unsafe*: plug-ins, TOML systems, commands,
     paths, packages, SSH configuration, a webhook.  So a key that is added later is distrusted until it is listed here.
 2.  A plan that you name yourself, outside any run's folder, is yours.
-3.  A plan in a run's folder is yours if it has your seal.  `write` seals what the plan brings, its consent, and the
+3.  A plan in a run's folder is yours if it has your seal.  `write` seals its unsafe values, its consent, and the
     real path of its file.  So the seal survives a change of a time or a seed, but neither a copy nor a new command.
-4.  Any other plan is *foreign*.  It loses its consent, and `admit` refuses it if it brings anything, unless you trust
+4.  Any other plan is *foreign*.  It loses its consent, and `admit` refuses its unsafe values unless you trust
     it.  All this happens before the plan is decoded, which is when its plug-in is imported.
 """
 
@@ -37,7 +37,7 @@ CONSENT = ("hosts.allowed", "hosts.allow_host_clock")
 
 _ANY = r"(?s:.*)"
 _HOST = r"\w[\w.@-]*"
-_MADE = r"(?:lab|containers|vms):\d+"
+_PROVISIONED = r"(?:lab|containers|vms):\d+"
 _RELEASE = r"\d[\w.]*"
 _INSTALLED = r"(?!.*\.toml)(?:[\w.@,= -]|/\w+=(?:[\d.]+|true|false)(?=[/,]|\Z))++"
 """Systems by name and release, with numbers as settings: no file, and no MODULE:CLASS."""
@@ -46,8 +46,8 @@ _DATA = {
     "hosts.systems.*": _INSTALLED,
     "systems.*": _INSTALLED,
     "system.version": _RELEASE,
-    "hosts.make": _MADE,
-    "hosts.ensembles": rf"{_MADE}|{_HOST}(?:, ?{_HOST})+",
+    "hosts.make": _PROVISIONED,
+    "hosts.ensembles": rf"{_PROVISIONED}|{_HOST}(?:, ?{_HOST})+",
     "hosts.names": _HOST,
     "hosts.directory": re.escape(STATE_DIRECTORY),
     "*_s": r"[\d. smhd]+",
@@ -84,7 +84,7 @@ _SEAL = "# Made here (SECURITY.md): "
 
 
 class UnsafeValue(NamedTuple):
-    """A text of a plan that is more than data.  `key` has dots, and begins anew in each of a campaign's settings."""
+    """A string in a plan that is more than data.  `key` has dots, and begins anew in each of a campaign's settings."""
 
     key: str
     value: str
@@ -117,13 +117,13 @@ NO_TRUST = Trust()
 
 
 class Untrusted(UsageError):
-    """A foreign plan brings something, and --trust was not given."""
+    """A foreign plan has unsafe values, and --trust was not given."""
 
-    def __init__(self, path: Path, brought: list[UnsafeValue]) -> None:
-        self.path, self.brought = path, brought
-        lines = ["you did not make this run here, or it has changed since, and it brings more than data:"]
+    def __init__(self, path: Path, unsafe: list[UnsafeValue]) -> None:
+        self.path, self.unsafe = path, unsafe
+        lines = ["you did not make this run here, or it has changed since, and it contains more than data:"]
         super().__init__(
-            "\n".join([*lines, *listing(brought, path.resolve().parent)]),
+            "\n".join([*lines, *listing(unsafe, path.resolve().parent)]),
             where=str(path),
             remedy=f"Nothing of this was run. If you have read it and trust it, add {OPTION}.",
         )
@@ -143,12 +143,12 @@ def admit(
 
     Args:
         of_run: The plan was found through a run. Otherwise the user named it, and its place decides.
-        also: What other files of its folder bring, as it was given to `write`.
+        also: The unsafe values of other files in its folder, as they were given to `write`.
         resumed: A folder that the command will write into. A foreign one must have no links that lead out of it.
         quiet: Do not say on standard error that consent was dropped.
 
     Raises:
-        Untrusted: The plan is foreign, brings something, and is not trusted.
+        Untrusted: The plan is foreign, has unsafe values, and is not trusted.
     """
     also = list(also)
     if not (of_run or resumed or origin.in_run(path)) or _is_sealed(path, document, also):
@@ -156,21 +156,21 @@ def admit(
     keys = {item.key for item in unsafe_values(document)}
     unused = [key for key in trust.replaced if key in keys or any(other.startswith(f"{key}.") for other in keys)]
     admitted = _without(document, {*CONSENT, *unused})
-    if not trust.granted and (brought := [*unsafe_values(admitted), *also, *(_links_out(resumed) if resumed else ())]):
-        raise Untrusted(path, brought)
+    if not trust.granted and (unsafe := [*unsafe_values(admitted), *also, *(_links_out(resumed) if resumed else ())]):
+        raise Untrusted(path, unsafe)
     if _consent(document) and not quiet:
         print(f"onethrone: {path}: you did not make this run here, so its consent does not count", file=sys.stderr)
     return admitted
 
 
 def admit_all(paths: Iterable[Path], trust: Trust, resumed: Path) -> None:
-    """Raise Untrusted with what all plans of a folder bring, since one --trust admits them all."""
-    brought: list[UnsafeValue] = []
+    """Raise Untrusted with the unsafe values of all plans in a folder, since one --trust admits them all."""
+    unsafe: list[UnsafeValue] = []
     for path in () if trust.granted else paths:
         document = read(path, Plan, saved=True)
-        brought += [] if _is_sealed(path, document, []) else unsafe_values(document)
-    if brought:
-        raise Untrusted(path, list(dict.fromkeys([*brought, *_links_out(resumed)])))
+        unsafe += [] if _is_sealed(path, document, []) else unsafe_values(document)
+    if unsafe:
+        raise Untrusted(path, list(dict.fromkeys([*unsafe, *_links_out(resumed)])))
 
 
 def write(path: Path, text: str, also: Iterable[UnsafeValue] = (), *, sealed: bool = True) -> None:
@@ -186,14 +186,14 @@ def write(path: Path, text: str, also: Iterable[UnsafeValue] = (), *, sealed: bo
 def unsafe_values(document: dict[str, Any]) -> list[UnsafeValue]:
     """Everything in a run's plan or a campaign's that is more than data, except its consent."""
     _, *targets = system_tables(document)
-    texts = (text for table in (document | {TARGETS: ""}, *targets) for text in _texts(table))
+    texts = (text for table in (document | {TARGETS: ""}, *targets) for text in _strings(table))
     return list(dict.fromkeys(text for text in texts if text.key not in CONSENT and not _is_data(text)))
 
 
-def listing(brought: Iterable[UnsafeValue], folder: Path) -> list[str]:
+def listing(unsafe: Iterable[UnsafeValue], folder: Path) -> list[str]:
     """Lines that show each item in full, with what it does and what its file holds.  Paths start from `folder`."""
     lines = []
-    for item in brought:
+    for item in unsafe:
         effect = next((effect for key, effect in _EFFECTS.items() if fnmatchcase(item.key, key)), "")
         inside: Iterable[str] = ()
         if item.is_description:
@@ -208,25 +208,25 @@ def listing(brought: Iterable[UnsafeValue], folder: Path) -> list[str]:
     return lines
 
 
-# ---- what a plan brings ----------------------------------------------------------------------------------------------
+# ---- unsafe values ---------------------------------------------------------------------------------------------------
 
 
-def _texts(table: dict[str, Any]) -> Iterator[UnsafeValue]:
-    """Every text that is not empty.  A table `[system.NAME]` counts as `system = NAME`, and `system.KEY`."""
-    waiting = list(table.items())
-    for key, value in waiting:  # no recursion: tables may be nested a thousand deep
+def _strings(table: dict[str, Any]) -> Iterator[UnsafeValue]:
+    """Every string that is not empty.  A table `[system.NAME]` counts as `system = NAME`, and `system.KEY`."""
+    pending = list(table.items())
+    for key, value in pending:  # no recursion: tables may be nested a thousand deep
         if key == "system" and isinstance(value, dict):
             yield from (UnsafeValue(key, name) for name in value)
-            waiting += [
+            pending += [
                 (f"system.{name}", setting)
                 for settings in value.values()
                 if isinstance(settings, dict)
                 for name, setting in settings.items()
             ]
         elif isinstance(value, dict):
-            waiting += [(f"{key}.{name}", part) for name, part in value.items()]
+            pending += [(f"{key}.{name}", part) for name, part in value.items()]
         elif isinstance(value, list):
-            waiting += [(key, part) for part in value]
+            pending += [(key, part) for part in value]
         elif isinstance(value, str) and value:
             yield UnsafeValue(key, value)
 
@@ -248,10 +248,10 @@ def _consent(document: dict[str, Any]) -> dict[str, Any]:
 
 def _without(document: dict[str, Any], keys: set[str]) -> dict[str, Any]:
     """The document without these keys of its top level and of `[hosts]`."""
-    kept = {key: value for key, value in document.items() if key not in keys}
-    if isinstance(hosts := kept.get("hosts"), dict):
-        kept["hosts"] = {key: value for key, value in hosts.items() if f"hosts.{key}" not in keys}
-    return kept
+    remaining = {key: value for key, value in document.items() if key not in keys}
+    if isinstance(hosts := remaining.get("hosts"), dict):
+        remaining["hosts"] = {key: value for key, value in hosts.items() if f"hosts.{key}" not in keys}
+    return remaining
 
 
 def _links_out(folder: Path) -> Iterator[UnsafeValue]:
@@ -269,13 +269,13 @@ def _links_out(folder: Path) -> Iterator[UnsafeValue]:
 
 def _seal(path: Path, document: dict[str, Any], also: list[UnsafeValue]) -> str:
     """Empty for a plan that has nothing to seal.  Files count by their content if they travel with the plan."""
-    brought, consent = [*unsafe_values(document), *also], _consent(document)
-    if not brought and not consent:
+    unsafe, consent = [*unsafe_values(document), *also], _consent(document)
+    if not unsafe and not consent:
         return ""
     folder = Path(os.path.realpath(path.parent))  # not of the file: it may be a link to a plan of yours
-    named = [folder / item.value for item in brought if item.is_description or item.key == "hosts.ssh_config"]
+    named = [folder / item.value for item in unsafe if item.is_description or item.key == "hosts.ssh_config"]
     contents = [hashlib.sha256(_content(file)).hexdigest() for file in named if file.is_relative_to(folder)]
-    sealed = ["plan", str(folder / path.name), sorted(brought), consent, sorted(contents)]
+    sealed = ["plan", str(folder / path.name), sorted(unsafe), consent, sorted(contents)]
     return origin.seal(json.dumps(sealed, sort_keys=True, default=str).encode()).hex()
 
 
@@ -296,19 +296,19 @@ def _content(path: Path) -> bytes:
 
 
 def _commands(description: Path) -> list[str]:
-    """Every text of a described system except its patterns and claims: any of them may end up in a command."""
+    """Every string of a TOML system except its patterns and claims: any of them may end up in a command."""
     try:
         document = toml.read(description, noun="system")
     except UsageError as error:
         return [error.message]
     shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in ("says", "claims")}
-    return [f"{key} = {value}" for key, value in _texts(shown)]
+    return [f"{key} = {value}" for key, value in _strings(shown)]
 
 
 def _ssh_lines(config: Path) -> Iterator[str]:
     """The lines that matter of a config and of what it includes, without asking `ssh`, which would obey them."""
-    waiting = [config]
-    for number, file in enumerate(waiting):
+    pending = [config]
+    for number, file in enumerate(pending):
         text = _content(file).decode(errors="replace")
         if number == _INCLUDES_MAX or not text:
             yield f"{file}: NOT SHOWN (empty, unreadable, too large, or one of too many); read it yourself"
@@ -320,8 +320,8 @@ def _ssh_lines(config: Path) -> Iterator[str]:
                 yield line.strip()
                 patterns = plain[keyword.end() :].strip(" \t=").split() if keyword[1].lower() == "include" else []
                 for pattern in patterns[:_INCLUDES_MAX]:
-                    place = os.path.join(os.path.expanduser("~/.ssh"), os.path.expanduser(pattern.replace("\0", "")))
-                    waiting += map(Path, sorted(glob.glob(place)))
+                    expanded = os.path.join(os.path.expanduser("~/.ssh"), os.path.expanduser(pattern.replace("\0", "")))
+                    pending += map(Path, sorted(glob.glob(expanded)))
 
 
 def _indented(text: str, spaces: int) -> list[str]:

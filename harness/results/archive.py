@@ -47,16 +47,16 @@ def pack(run: Path, out: Path | None = None) -> Path:
     """Pack a run's folder into `out`, or into the file `name_of` in the working directory.  Raises UsageError."""
     folder = _folder(run)
     path = out or Path(name_of(folder))
-    half = files.temporary_path(path)
+    partial_path = files.temporary_path(path)
     try:
-        with zipfile.ZipFile(half, "x", zipfile.ZIP_DEFLATED) as archive:
-            sums = [f"{_put(archive, folder, name)}  {name}\n" for name in _names(folder)]
+        with zipfile.ZipFile(partial_path, "x", zipfile.ZIP_DEFLATED) as archive:
+            sums = [f"{_add(archive, folder, name)}  {name}\n" for name in _names(folder)]
             archive.writestr(_info(SUMS), "".join(sums))
-        half.replace(path)
+        partial_path.replace(path)
     except OSError as error:
         raise UsageError(f"it cannot be packed: {error.strerror}", where=str(error.filename or path)) from None
     finally:
-        half.unlink(missing_ok=True)
+        partial_path.unlink(missing_ok=True)
     return path
 
 
@@ -88,34 +88,34 @@ def unpack(path: Path, out: Path | None = None) -> Path:
     If it was unpacked there before, that folder is taken.
     """
     folder = out or folder_of(path)
-    half = files.temporary_path(folder)
+    partial_path = files.temporary_path(folder)
     try:
         with files.open_file(path) as file, zipfile.ZipFile(file) as archive:
             members = _members(archive, path.stat().st_size)
             if os.path.lexists(folder):
-                return _same(folder, archive)
-            half.mkdir(parents=True)
-            _take(archive, archive.getinfo(SUMS), half / SUMS)
-            if _sums(archive) != {name: _take(archive, info, half / name) for name, info in members.items()}:
-                raise _Refused(f"its files are not those of its {SUMS}")
-            locate(half)
-        half.rename(folder)
-    except _Refused as error:
-        why = str(error)
+                return _existing_copy(folder, archive)
+            partial_path.mkdir(parents=True)
+            _extract(archive, archive.getinfo(SUMS), partial_path / SUMS)
+            if _sums(archive) != {name: _extract(archive, info, partial_path / name) for name, info in members.items()}:
+                raise _InvalidArchive(f"its files are not those of its {SUMS}")
+            locate(partial_path)
+        partial_path.rename(folder)
+    except _InvalidArchive as error:
+        reason = str(error)
     except HistoryError:
-        why = "it holds no run"
+        reason = "it holds no run"
     except OSError as error:
         raise UsageError(f"it cannot be unpacked: {error.strerror}", where=str(error.filename or path)) from None
     except (zipfile.BadZipFile, zlib.error, EOFError, ValueError, OverflowError, RuntimeError):
-        why = "it is not a zip archive, or it is damaged"
+        reason = "it is not a zip archive, or it is damaged"
     else:
         return folder
     finally:
-        shutil.rmtree(half, ignore_errors=True)
-    raise UsageError(f"{why}; `onethrone pack RUN` makes such archives", where=str(path))
+        shutil.rmtree(partial_path, ignore_errors=True)
+    raise UsageError(f"{reason}; `onethrone pack RUN` makes such archives", where=str(path))
 
 
-class _Refused(Exception):
+class _InvalidArchive(Exception):
     """An archive that is not one of ours; the message says why."""
 
 
@@ -135,15 +135,15 @@ def _folder(run: Path) -> Path:
 
 def _names(folder: Path) -> Iterator[str]:
     """The regular files below a folder, in order.  Links are left out: they mean nothing elsewhere."""
-    found = [path for path in files.walk(folder) if path.is_file() and not path.is_symlink()]
-    for name in sorted(path.relative_to(folder).as_posix() for path in found):
-        if not _plain(name):
+    paths = [path for path in files.walk(folder) if path.is_file() and not path.is_symlink()]
+    for name in sorted(path.relative_to(folder).as_posix() for path in paths):
+        if not _is_safe_name(name):
             raise UsageError(f"{name!r} is not a name that other machines take; rename the file", where=str(folder))
         if name != SUMS:
             yield name
 
 
-def _plain(name: str) -> bool:
+def _is_safe_name(name: str) -> bool:
     """Whether a name leads to a file not too far below the folder, and is text."""
     parts = name.split("/")
     return name.isprintable() and len(parts) <= DEPTH_MAX and not any(part in ("", ".", "..") for part in parts)
@@ -157,7 +157,7 @@ def _info(name: str) -> zipfile.ZipInfo:
     return info
 
 
-def _put(archive: zipfile.ZipFile, folder: Path, name: str) -> str:
+def _add(archive: zipfile.ZipFile, folder: Path, name: str) -> str:
     """Add a file; returns its checksum."""
     digest = hashlib.sha256()
     with files.open_file(folder / name) as source, archive.open(_info(name), "w", force_zip64=True) as target:
@@ -174,25 +174,25 @@ def _members(archive: zipfile.ZipFile, packed_bytes: int) -> dict[str, zipfile.Z
     """The files of an archive but for the checksums, by name.  Raises _Refused for what we would not pack."""
     infos = archive.infolist()
     if len(infos) > FILES_MAX:
-        raise _Refused(f"it holds more than {FILES_MAX} files")
+        raise _InvalidArchive(f"it holds more than {FILES_MAX} files")
     members = {info.filename: info for info in infos}
     if len(members) < len(infos):
-        raise _Refused("it holds two files of one name")
+        raise _InvalidArchive("it holds two files of one name")
     for name, info in members.items():
-        if not _plain(name):
-            raise _Refused(f"{name!r} is not the name of a file in a run")
+        if not _is_safe_name(name):
+            raise _InvalidArchive(f"{name!r} is not the name of a file in a run")
         if stat.S_IFMT(info.external_attr >> 16) not in (0, stat.S_IFREG):
-            raise _Refused(f"{name!r} is a link, or another special file")
+            raise _InvalidArchive(f"{name!r} is a link, or another special file")
         if info.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
-            raise _Refused(f"{name!r} is compressed by another method")  # some take gigabytes of memory
+            raise _InvalidArchive(f"{name!r} is compressed by another method")  # some take gigabytes of memory
     folders = {name[:at] for name in members for at, character in enumerate(name) if character == "/"}
     if len(folders) > FOLDERS_MAX:
-        raise _Refused(f"it holds more than {FOLDERS_MAX} folders")
+        raise _InvalidArchive(f"it holds more than {FOLDERS_MAX} folders")
     on_disk = sum(max(info.file_size, BLOCK_BYTES) for info in infos) + len(folders) * BLOCK_BYTES
     if on_disk > min(BYTES_MAX, max(SMALL_BYTES, RATIO_MAX * packed_bytes)):
-        raise _Refused("it would unpack to far more than a run has")
+        raise _InvalidArchive("it would unpack to far more than a run has")
     if members.pop(SUMS, None) is None:
-        raise _Refused(f"it has no {SUMS}")
+        raise _InvalidArchive(f"it has no {SUMS}")
     return members
 
 
@@ -202,7 +202,7 @@ def _sums(archive: zipfile.ZipFile) -> dict[str, str]:
     return {name: digest for digest, _, name in (line.partition("  ") for line in lines)}
 
 
-def _take(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path) -> str:
+def _extract(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path) -> str:
     """Unpack a file; returns its checksum.  `zipfile` reads no more of it than its entry says."""
     digest = hashlib.sha256()
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -213,7 +213,7 @@ def _take(archive: zipfile.ZipFile, info: zipfile.ZipInfo, path: Path) -> str:
     return digest.hexdigest()
 
 
-def _same(folder: Path, archive: zipfile.ZipFile) -> Path:
+def _existing_copy(folder: Path, archive: zipfile.ZipFile) -> Path:
     """The folder, if this very archive was unpacked there."""
     try:
         if files.read(folder / SUMS) == archive.read(SUMS):

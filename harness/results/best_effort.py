@@ -1,6 +1,6 @@
-"""What comes with a verdict, and must never cost it: a report, an explanation, a story.
+"""Extras whose failure must never hide a verdict: the report, the explanation, the narrative.
 
-with optional(f"{folder}: the report cannot be written"):
+with warn_on_error(f"{folder}: the report cannot be written"):
     write_report(...)                      # whatever this raises is a warning, and the command goes on
 """
 

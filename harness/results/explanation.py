@@ -32,7 +32,7 @@ class TurningPoint(msgspec.Struct, frozen=True):
     op: int
     """The step's index in the history."""
     step: str
-    """In words."""
+    """A description of the step."""
 
     @property
     def inevitable_at(self) -> int:
@@ -48,7 +48,7 @@ class FirstDifference(msgspec.Struct, frozen=True):
     """
 
     passing: str
-    """How that run differs in what it is made of, in words."""
+    """How that run differs in its inputs, as text."""
     server: str
     at: int
     """In the run in which it comes first."""
@@ -67,21 +67,23 @@ class Explanation(msgspec.Struct, frozen=True):
     def in_words(self) -> list[str]:
         """A line for each thing that is known."""
         lines = []
-        turned, other = self.turning_point, self.difference
-        if turned is not None and turned.after > turned.before:
-            certain = turned.inevitable_at <= turned.at
+        point, difference = self.turning_point, self.difference
+        if point is not None and point.after > point.before:
+            certain = point.inevitable_at <= point.at
             lines += [
-                f"{'inevitable' if certain else 'more likely'} from {turned.at / 1e9:.3f} s on: {turned.step}",
-                f"  with the same faults to come, {turned.before} of {turned.seeds} other seeds failed before this "
-                f"step, and {turned.after} after it",
+                f"{'inevitable' if certain else 'more likely'} from {point.at / 1e9:.3f} s on: {point.step}",
+                f"  with the same faults to come, {point.before} of {point.seeds} other seeds failed before this "
+                f"step, and {point.after} after it",
             ]
             if not certain:
-                lines.append(f"inevitable by {turned.inevitable_at / 1e9:.3f} s: from there on all of them failed")
-        elif turned is not None and turned.before == turned.seeds:
-            lines.append(f"inevitable from the start: with these faults, {turned.seeds} of {turned.seeds} seeds failed")
-        if other is not None:
-            lines.append(f"first difference from the run {other.passing}, which passes, at {other.at / 1e9:.3f} s:")
-            lines += [f"  here: {other.here}", f"  there: {other.there}"]
+                lines.append(f"inevitable by {point.inevitable_at / 1e9:.3f} s: from there on all of them failed")
+        elif point is not None and point.before == point.seeds:
+            lines.append(f"inevitable from the start: with these faults, {point.seeds} of {point.seeds} seeds failed")
+        if difference is not None:
+            lines.append(
+                f"first difference from the run {difference.passing}, which passes, at {difference.at / 1e9:.3f} s:"
+            )
+            lines += [f"  here: {difference.here}", f"  there: {difference.there}"]
         return lines
 
     def write(self, folder: Path) -> None:

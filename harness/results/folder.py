@@ -112,7 +112,7 @@ class RunFolder:
 
 @contextlib.contextmanager
 def named_in_errors(path: Path) -> Iterator[None]:
-    """Attach a folder that the block fills to any error that ends the block: see `folder_of_error`.  The outermost wins."""
+    """Attach the folder to any error that ends the block: see `folder_of_error`.  The outermost wins."""
     try:
         yield
     except BaseException as error:
@@ -128,17 +128,17 @@ def folder_of_error(error: BaseException) -> Path | None:
 
 
 def check_writable(results: Path) -> None:
-    """Refuse results that no folder can be made in, before hours of work are done for it; makes nothing."""
-    place = results
-    while not os.path.lexists(place) and place != place.parent:
-        place = place.parent
-    if not place.is_dir():
-        why = "it is not a folder" if place == results else f"{place} is not a folder"
-    elif not os.access(place, os.W_OK | os.X_OK):
-        why = f"{place} cannot be written to"
+    """Refuse a results folder that cannot be written, before hours of work are spent.  Creates nothing."""
+    existing = results
+    while not os.path.lexists(existing) and existing != existing.parent:
+        existing = existing.parent
+    if not existing.is_dir():
+        reason = "it is not a folder" if existing == results else f"{existing} is not a folder"
+    elif not os.access(existing, os.W_OK | os.X_OK):
+        reason = f"{existing} cannot be written to"
     else:
         return
-    raise UsageError(f"{results}: no run can be kept there: {why}; choose another --results")
+    raise UsageError(f"{results}: no run can be saved there: {reason}; choose another --results")
 
 
 def check_name(name: str) -> None:
@@ -164,7 +164,7 @@ def create(results: Path, name: str) -> RunFolder:
             return RunFolder(path, results)
     except OSError as error:
         raise UsageError(
-            f"{results / name}: no run can be kept there: {error.strerror}; choose another --results"
+            f"{results / name}: no run can be saved there: {error.strerror}; choose another --results"
         ) from None
     raise UsageError(f"{results / name}: {_MAX_RUNS_PER_SECOND} runs began in this very second")
 
@@ -175,12 +175,12 @@ def is_campaign(path: Path) -> bool:
 
 
 def reopen(path: Path) -> RunFolder:
-    """The folder of something that goes on.  A copy may lie anywhere, and then nothing is written around it."""
+    """The folder of a campaign or experiment that resumes.  A copy may lie anywhere: nothing is written around it."""
     return RunFolder(path, path.parent.parent, linked=(path.parent / "latest").is_symlink())
 
 
 def resolve(path: Path) -> Path:
-    """What the path leads to now: a link such as `latest` leads elsewhere as soon as the next run begins.
+    """The path with its links resolved now: a link such as `latest` leads elsewhere as soon as the next run begins.
 
     Below the working directory it is relative to that, as people write it.
     """

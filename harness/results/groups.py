@@ -34,8 +34,8 @@ def of_group(ops: Iterable[Op], group: str, members: Collection[str]) -> Iterato
                 host: {**server, "role": "participant" if host in members else "observer"}
                 for host, server in value["ensemble"].items()
             }
-            own = {"ensemble": ensemble, "quorum": {"kind": "majority"}, "groups": None}
-            yield msgspec.structs.replace(op, value=value | own)
+            overrides = {"ensemble": ensemble, "quorum": {"kind": "majority"}, "groups": None}
+            yield msgspec.structs.replace(op, value=value | overrides)
         elif op.f in ("state", "stored", "status") and isinstance(value, dict):
             if value.get("group") == group:
                 yield msgspec.structs.replace(op, value={**value, "group": None})

@@ -15,11 +15,23 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from onethrone.checker.history import Op, OpType, Writer
 from onethrone.harness import HarnessError
+
+LEVELS_MAX = 32
+"""Maximum nesting of a value.  Decoders fail at a depth that depends on their caller's stack."""
+
+
+def nests_too_deep(value: Any, levels: int = LEVELS_MAX) -> bool:
+    """Whether the value has more than this many levels."""
+    if not isinstance(value, dict | list | tuple):
+        return False
+    items = value.values() if isinstance(value, Mapping) else value
+    return levels == 0 or any(nests_too_deep(item, levels - 1) for item in items)
 
 
 class Recorder(Writer):
@@ -31,21 +43,21 @@ class Recorder(Writer):
         self.failure = ""
         self.failed = threading.Event()
         self._ended = False
-        self._in_turn = threading.RLock()
+        self._append_lock = threading.RLock()
 
     def now(self) -> int:
         """The run time now, in nanoseconds."""
         return time.monotonic_ns() - self.origin_ns
 
-    def append(self, process: int | str, type: OpType, f: str, value: Any = None, *, time: int, **about: Any) -> Op:
+    def append(self, process: int | str, type: OpType, f: str, value: Any = None, *, time: int, **fields: Any) -> Op:
         """One op.  Raises HarnessError when it cannot be written, now or since an earlier one could not."""
         try:
-            with self._in_turn:
+            with self._append_lock:
                 self._ended = self._ended or (process == "controller" and f == "end")
                 if not self.failure:
-                    return super().append(process, type, f, value, time=time, **about)
-        except OSError as problem:
-            self.failure = f"{self.path}: the history cannot be written: {problem.strerror}"
+                    return super().append(process, type, f, value, time=time, **fields)
+        except OSError as error:
+            self.failure = f"{self.path}: the history cannot be written: {error.strerror}"
             self.failed.set()
         raise HarnessError(self.failure, remedy="Make room there, or keep results elsewhere with --results.")
 
@@ -55,15 +67,17 @@ class Recorder(Writer):
         """An op of this very moment, or dated back to a run time `at`."""
         return self.append(process, kind, f, value, time=self.now() if at is None else at, error=error)
 
-    def heard(self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int) -> None:
-        """What a host reported: `controller_ns` is its `host_time` on our monotonic clock, give or take `error_ns`."""
+    def append_report(
+        self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int
+    ) -> None:
+        """Record a host's report.  `controller_ns` is its `host_time` on our monotonic clock, within `error_ns`."""
         error = None if host_time is None and not error_ns else error_ns
-        with self._in_turn:
+        with self._append_lock:
             if not self._ended:
                 at = max(0, controller_ns - self.origin_ns)
                 self.append(host, "info", f, value, time=at, host_time=host_time, time_error=error)
 
     def close(self) -> None:
-        with contextlib.suppress(OSError):  # what could not be written has been said
+        with contextlib.suppress(OSError):  # what could not be written has been reported
             self.sync()
         super().close()

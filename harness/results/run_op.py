@@ -18,7 +18,7 @@ SCHEMA = 1
 BOUNDS = {"convergence": "convergence_s", "stepping-down": "stepping_down_s"}
 """The promises that hold within a bound, and the names of these bounds in the op."""
 
-OF_CLIENTS = "durability"
+CLIENT_PROMISE = "durability"
 """The promise that rests on what clients wrote and read."""
 
 
@@ -35,7 +35,7 @@ def run_value(
 
     Raises UsageError for a plug-in that states no bound.
     """
-    profile, own = system.profile(), dict(bounds or {})
+    profile, overrides = system.profile(), dict(bounds or {})
     bounded = {BOUNDS[claim.promise]: claim for claim in profile.claims if claim.promise in BOUNDS and claim.bound_s}
     for promise, bound in BOUNDS.items():
         if bound not in bounded:
@@ -45,7 +45,7 @@ def run_value(
             )
     reported = {claim.promise: claim.why for claim in profile.claims if claim.kind == "reported"}
     if system.clients() is None:
-        reported.setdefault(OF_CLIENTS, f"{profile.name} has no client that could write and read")
+        reported.setdefault(CLIENT_PROMISE, f"{profile.name} has no client that could write and read")
     timing = {"boot_s": profile.boot_bound_s, "detection_s": profile.detection_s or profile.detect_s}
     return {
         "schema": SCHEMA,
@@ -56,21 +56,21 @@ def run_value(
         "bug": ensemble.bug or None,
         "ensemble": {
             host: {
-                "sid": place.sid,
+                "sid": node.sid,
                 "role": "observer" if host in ensemble.observers else "participant",
-                "address": place.address or None,
+                "address": node.address or None,
                 **({"system": profile.systems[host]} if host in profile.systems else {}),
             }
-            for host, place in ensemble.nodes.items()
+            for host, node in ensemble.nodes.items()
         },
         "quorum": _quorum(ensemble),
         **({"groups": {}} if profile.many_leaders else {}),
         "settings": dict(profile.settings),
-        "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | own,
+        "bounds": {bound: claim.bound_s for bound, claim in bounded.items()} | timing | overrides,
         "complete_reports": profile.complete_reports,
         **({"reports_from": profile.reports_from} if profile.reports_from else {}),
         "unjudged": list(reported),
-        "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in own} | reported,
+        "why": {claim.promise: claim.formula for bound, claim in bounded.items() if bound not in overrides} | reported,
     }
 
 

@@ -38,13 +38,13 @@ def full() -> str:
     return f"{number()} (commit {commit()})" if commit() else number()
 
 
-def _git(*words: str) -> str:
+def _git(*arguments: str) -> str:
     """What git answers; "" where it does not (there is none, or the checkout is another user's)."""
     import subprocess
 
     try:
-        done = subprocess.run(
-            ["git", "-C", str(_ROOT), *words],
+        process = subprocess.run(
+            ["git", "-C", str(_ROOT), *arguments],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -53,4 +53,4 @@ def _git(*words: str) -> str:
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return done.stdout.strip() if done.returncode == 0 else ""
+    return process.stdout.strip() if process.returncode == 0 else ""

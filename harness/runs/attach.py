@@ -1,63 +1,68 @@
-"""A run on servers that somebody else runs: they are found, watched, hit, and left as they were.
+"""A run on servers that are already running: finds them, follows their logs, and leaves them as they were.
 
-`attach` finds them and reads their configuration.  `AttachedFleet` does with them what `Fleet` does with servers of its
-own.  Beside each server, the injector runs programs of ours that follow its log, and ask it what it is.
+`attach` finds the servers and reads their configuration, and changes nothing.  `AttachedDeployment` then stands in for
+a `Deployment`.  Beside each server, the injector runs two helpers: one streams its log, and one polls its status.
 """
 
 from __future__ import annotations
 
 import ipaddress
-import logging
+import json
+import shlex
 import time
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from onethrone.checker.schema import RunOp
-from onethrone.harness import UsageError
+from onethrone.harness import HostError, UnusableHosts, UsageError
+from onethrone.harness.common import signals
 from onethrone.harness.hosts.ssh.remote import Remote
+from onethrone.harness.plan.attach import AttachPlan
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
-from onethrone.harness.runs import discovery
+from onethrone.harness.runs import find_server_on_host
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.runs.fleet import Fleet
+from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.systems import registry
-from onethrone.harness.systems.attached import AttachedSystem, SupportsAttach
+from onethrone.harness.systems.attached import AttachedSystem, RunningServer, SupportsAttach
 from onethrone.harness.systems.base import Command, Ensemble, Node
 from onethrone.nemesis.formatting import join_names
 
-LOG = logging.getLogger("onethrone.fleet")
-
-FOLLOWER, ASKER = "log", "asker"
-"""Names of the programs of ours beside a server, as its host's injector knows them."""
+LOG_STREAMER, POLLER = "log", "asker"
+"""The names of the helpers beside a server, as its host's injector knows them."""
 
 
-def attach(plan: Plan, hosts: Cluster, directory: str) -> tuple[AttachedSystem, Ensemble]:
+def attach(plan: Plan, cluster: Cluster, directory: str) -> tuple[AttachedSystem, Ensemble]:
     """The servers that run on these hosts, and who they are.  Raises UsageError."""
     plug_in = registry.load(plan.system)
     assert issubclass(plug_in, SupportsAttach)
-    servers = discovery.find(hosts.remotes, hosts.privilege, plan.attach)
-    found = plug_in.read_configuration(servers)
-    places = {
-        host: Node(host, found.sids[host], _address(host, found.addresses.get(host, ""), hosts), directory)
-        for host in sorted(servers, key=found.sids.__getitem__)
+    servers = find_servers(cluster.remotes, cluster.privilege, plan.attach)
+    config = plug_in.read_configuration(servers)
+    nodes = {
+        host: Node(host, config.sids[host], _address(host, config.addresses.get(host, ""), cluster), directory)
+        for host in sorted(servers, key=config.sids.__getitem__)
     }
-    ensemble = Ensemble(places, found.observers, found.groups, found.weights)
-    return AttachedSystem(plug_in(found.settings, ensemble), ensemble, servers, found.states), ensemble
+    ensemble = Ensemble(nodes, config.observers, config.groups, config.weights)
+    return AttachedSystem(plug_in(config.settings, ensemble), ensemble, servers, config.states), ensemble
 
 
-def _address(host: str, configured: str, hosts: Cluster) -> str:
+def _address(host: str, configured: str, cluster: Cluster) -> str:
     """The address by which the other servers know this one.  Raises UsageError if its host does not have it."""
-    own = hosts.addresses[host]
-    others = [remote for name, remote in hosts.remotes.items() if name != host] or [hosts.remotes[host]]
-    known = _resolved(others[0], configured)
-    if not configured or "0.0.0.0" in known:
+    own = cluster.addresses[host]
+    others = [remote for name, remote in cluster.remotes.items() if name != host] or [cluster.remotes[host]]
+    resolved = _resolved(others[0], configured)
+    if not configured or "0.0.0.0" in resolved:
         return own[0]
-    if not {*known} & {*own}:
+    if not {*resolved} & {*own}:
         raise UsageError(
             f"{host}: its server is configured at {configured}, and the host has {join_names(list(own))}",
             where="[attach]",
             remedy="See that the OpenSSH config leads to the right host.",
         )
-    return next(address for address in known if address in own)
+    return next(address for address in resolved if address in own)
 
 
 def _resolved(remote: Remote, name: str) -> list[str]:
@@ -65,20 +70,20 @@ def _resolved(remote: Remote, name: str) -> list[str]:
     try:
         return [str(ipaddress.ip_address(name))]
     except ValueError:
-        said = remote.run(["getent", "ahosts", name], check=False, idempotent=True).text
-        return list(dict.fromkeys(line.split()[0] for line in said.splitlines()))
+        output = remote.run(["getent", "ahosts", name], check=False, idempotent=True).text
+        return list(dict.fromkeys(line.split()[0] for line in output.splitlines()))
 
 
-class AttachedFleet(Fleet):
-    """See `Fleet`.  The servers run before it, and after it."""
+class AttachedDeployment(Deployment):
+    """See `Deployment`.  The servers run before it, and after it."""
 
     def __init__(
-        self, plan: Plan, hosts: Cluster, system: AttachedSystem, directory: str, run: RunOp, observer: ClusterMonitor
+        self, plan: Plan, cluster: Cluster, system: AttachedSystem, directory: str, run: RunOp, monitor: ClusterMonitor
     ) -> None:
-        super().__init__(plan, hosts, system, directory, run, observer)
+        super().__init__(plan, cluster, system, directory, run, monitor)
         self._attached = system
-        self._bent = set(hosts.remotes)  # nobody knows the time zone of their logs
-        self._found_ns = time.monotonic_ns()
+        self.intake.skewed = set(cluster.remotes)  # nobody knows the time zone of their logs
+        self._discovered_ns = time.monotonic_ns()
         """Before any injector starts, and so before every time that a line of a log can get."""
 
     def start_servers(self, deadline_s: float) -> None:
@@ -87,49 +92,55 @@ class AttachedFleet(Fleet):
         New lines wait on the host until the servers' first states are in the history.  Otherwise `started` would erase
         what such a line said, and readers do not repeat themselves.
         """
-        self._everywhere(self._put_files)
-        self._order_all({name: {"do": "start", "server": self._server(name)} for name in self._injectors}, deadline_s)
-        asking = {
+        self._on_each_host(self._upload_files)
+        self._request_all(
+            {name: {"do": "start", "server": self._server_spec(name)} for name in self._injectors}, deadline_s
+        )
+        pollers = {
             name: command for name in self._injectors if (command := self._attached.poller_command(name)) is not None
         }
-        self._order_all({name: {"do": "start", "server": _ours(ASKER, asking[name])} for name in asking}, deadline_s)
-        self._order_all(
+        self._request_all(
+            {name: {"do": "start", "server": _helper_spec(POLLER, pollers[name])} for name in pollers}, deadline_s
+        )
+        self._request_all(
             {name: {"do": "attach", "server": self._attached.injector_spec(name)} for name in self._injectors},
             deadline_s,
         )
-        for name, sid in self._sids.items():
-            self._observer.report(name, "started", {"sid": sid}, controller_ns=self._found_ns)
-            said = self._attached.current_state(name, self._follows[name])
-            if said is not None:
-                self._observer.report(name, "state", said.value(sid, self._sid_of), controller_ns=self._found_ns + 1)
-        self._tail_events()
-        self._witness.start()
+        for name, sid in self.intake.sids.items():
+            self._monitor.report(name, "started", {"sid": sid}, controller_ns=self._discovered_ns)
+            state = self._attached.current_state(name, self.intake.parsers[name])
+            if state is not None:
+                self._monitor.report(
+                    name, "state", state.value(sid, self.intake.sid_by_identity), controller_ns=self._discovered_ns + 1
+                )
+        self._stream_logs()
+        self._status_poller.start()
 
-    def _server(self, name: str) -> dict[str, Any]:
-        return _ours(FOLLOWER, self._attached.command(name))
+    def _server_spec(self, name: str) -> dict[str, Any]:
+        return _helper_spec(LOG_STREAMER, self._attached.command(name))
 
     def _last_lines(self, host: str) -> list[str]:
         return [*self._attached.backlog(host), *super()._last_lines(host)]
 
     def stop_servers(self, deadline_s: float) -> None:
         """See that every server runs as before, and stop following their logs."""
-        self._witness.stop()
+        self._status_poller.stop()
         for host, answer in self._injectors.request_all("stop", deadline_s).items():
             if not answer.ok:
-                self._harm(host, f"its server is not as it was: {answer.error}")
-        for program in (FOLLOWER, ASKER):
+                self.intake.fail(host, f"its server is not as it was: {answer.error}")
+        for program in (LOG_STREAMER, POLLER):
             self._injectors.request_all("stop", deadline_s, name=program)
 
-    def _event(self, host: str, event: dict[str, Any]) -> None:
+    def _on_event(self, host: str, event: dict[str, Any]) -> None:
         program = event.get("server")
-        if event["event"] != "stopped" or program not in (FOLLOWER, ASKER):
-            super()._event(host, event)
+        if event["event"] != "stopped" or program not in (LOG_STREAMER, POLLER):
+            super()._on_event(host, event)
         elif not event["asked"]:
-            self._harm(host, f"the program that follows its server ended ({event['how']} {event['code']})")
+            self.intake.fail(host, f"the program that follows its server ended ({event['how']} {event['code']})")
 
 
-def _ours(name: str, command: Command) -> dict[str, Any]:
-    """A program of ours, as the injector starts it."""
+def _helper_spec(name: str, command: Command) -> dict[str, Any]:
+    """A helper, as the injector starts it."""
     return {
         "name": name,
         "argv": list(command.argv),
@@ -138,3 +149,96 @@ def _ours(name: str, command: Command) -> dict[str, Any]:
         "stdout": command.output,
         "stderr": command.output,
     }
+
+
+# ---- finding the servers ---------------------------------------------------------------------------------------------
+
+DEADLINE_S = 60.0
+FILE_MAX, BACKLOG_MAX = 1 << 20, 4 << 20
+"""Maximum bytes that are read of a file, and of a log."""
+
+_QUERY = """
+import socket, sys
+for address in ("127.0.0.1", "::1", *sys.argv[3:]):
+    try:
+        with socket.create_connection((address, int(sys.argv[1])), 2) as sock:
+            sock.sendall(sys.argv[2].encode())
+            sock.settimeout(3)
+            reply = b""
+            while len(reply) < 65536 and (part := sock.recv(4096)):
+                reply += part
+            print(reply.decode("utf-8", "replace"))
+            break
+    except OSError:
+        continue
+"""
+
+
+def find_servers(
+    remotes: Mapping[str, Remote], privilege: Mapping[str, str], attach: AttachPlan
+) -> dict[str, RunningServer]:
+    """The server of each host.  Raises UsageError with everything that is wrong, one host a line, or HostError."""
+
+    def find_one(host: str) -> RunningServer | str:
+        return _find_server(remotes[host], privilege[host], attach)
+
+    servers = dict(zip(remotes, signals.thread_map(find_one, remotes), strict=True))
+    if problems := [f"{host}: {reason}" for host, reason in servers.items() if isinstance(reason, str)]:
+        raise UnusableHosts(problems, remedy="See [attach] in the plan.")
+    return {host: server for host, server in servers.items() if isinstance(server, RunningServer)}
+
+
+def _find_server(remote: Remote, privilege: str, attach: AttachPlan) -> RunningServer | str:
+    """The server, or why there is none."""
+    criteria = {key: value.replace("{host}", remote.name) for key, value in msgspec.structs.asdict(attach).items()}
+    argv = remote.limited(DEADLINE_S, "python3", "-", json.dumps(criteria))
+    source = Path(find_server_on_host.__file__).read_bytes()
+    result = remote.run(privilege + argv, input=source, deadline_s=DEADLINE_S + 3, idempotent=True)
+    try:
+        facts: dict[str, Any] = json.loads(result.stdout)
+    except ValueError:
+        raise HostError(
+            remote.name, "its description of its server cannot be parsed", output=result.text[:500]
+        ) from None
+    if "error" in facts:
+        return str(facts["error"])
+    pid = facts["pid"]
+
+    def output(command: list[str], bytes_max: int) -> bytes:
+        """The last bytes of what a command prints, as root."""
+        script = f"{remote.limited(20, *command)} 2>/dev/null | tail -c {bytes_max}"
+        return remote.run(f"{privilege}sh -c {shlex.quote(script)}", deadline_s=DEADLINE_S, idempotent=True).stdout
+
+    def read(path: str) -> bytes:
+        proc_path = f"/proc/{pid}/root{path}" if path.startswith("/") else f"/proc/{pid}/cwd/{path}"
+        result = remote.run(
+            privilege + remote.limited(10, "head", "-c", str(FILE_MAX), proc_path), check=False, idempotent=True
+        )
+        if result.status:
+            raise HostError(remote.name, f"{path}, which {facts['what']} uses, cannot be read")
+        return result.stdout
+
+    def query(port: int, text: str) -> str:
+        own = remote.run("hostname -I", check=False, idempotent=True).text.split()
+        query_argv = ["python3", "-c", _QUERY, str(port), text, *own]
+        return remote.run(shlex.join(query_argv), check=False, deadline_s=DEADLINE_S, idempotent=True).text
+
+    return RunningServer(
+        host=remote.name,
+        label=facts["what"],
+        pid=pid,
+        argv=tuple(facts["argv"]) or (facts["program"],),
+        listens=frozenset(facts["listens"]),
+        read=read,
+        query=query,
+        log=facts["log"],
+        backlog=lambda: output(facts["backlog"], BACKLOG_MAX).decode("utf-8", "replace").splitlines(),
+        attach={
+            "what": facts["what"],
+            "find": facts["find"],
+            "program": facts["program"],
+            "start": None if facts["no_start"] else facts["start"],
+            "hold": facts["hold"],
+        },
+        irreversible={key: reason for key in ("start", "network") if (reason := facts.get(f"no_{key}", ""))},
+    )

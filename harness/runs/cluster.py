@@ -1,6 +1,6 @@
-"""The hosts of a run: made here or given, connected, looked at, and known by the addresses that their peers use.
+"""The hosts of a run: provisioned or existing, checked, connected, and with the addresses that their peers use.
 
-    with cluster(plan, progress) as hosts:
+    with open_cluster(plan, progress) as hosts:
         hosts.remotes["n1"].run(["hostname"])
         hosts.addresses["n1"]                  # ('10.42.0.1',)
 
@@ -50,10 +50,10 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[Cluster]:
+def open_cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[Cluster]:
     """The plan's hosts for as long as the block lasts, to run servers and faults on them.
 
-    UsageError with every reason, one a line, when they are not fit for a run: nobody allowed it, a host cannot be used,
+    UsageError with every reason, one a line, when they cannot be used: nobody allowed it, a host is unusable,
     two do not reach each other, a port is taken.
     """
     consent.check(plan.hosts)
@@ -61,20 +61,20 @@ def cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[C
     with contextlib.ExitStack() as stack:
         if spec.provisioned:
             progress.log(f"making {spec.text}")
-        made = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
-        progress.log(f"checking {', '.join(made.names)}")
-        reports = check_hosts(made.names, made.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)
+        hosts = stack.enter_context(registry.hosts_for(spec, progress.log, keep=keep))
+        progress.log(f"checking {', '.join(hosts.names)}")
+        reports = check_hosts(hosts.names, hosts.ssh_config, plan.hosts.ssh, directory=plan.hosts.directory)
         _refuse_unusable(reports)
-        remotes, privilege = stack.enter_context(connected(made.names, made.ssh_config, plan.hosts.ssh))
+        remotes, privilege = stack.enter_context(connected(hosts.names, hosts.ssh_config, plan.hosts.ssh))
         ports = () if plan.attach.wanted else system_of(plan).profile().ports  # of servers that run, they are in use
-        found = _reach(remotes, made, plan.hosts, ports, privilege)
-        found.refuse()
+        reachable = _reach(remotes, hosts, plan.hosts, ports, privilege)
+        reachable.refuse()
         power_command = (
             PowerCommand(tuple(shlex.split(plan.hosts.power_command)))
             if plan.hosts.power_command
-            else made.power_command
+            else hosts.power_command
         )
-        able = {
+        capabilities = {
             report.host: {
                 **report.capabilities,
                 **clock_permission.capabilities(report.facts, plan.hosts.allow_host_clock),
@@ -82,17 +82,17 @@ def cluster(plan: Plan, progress: Progress, *, keep: bool = False) -> Iterator[C
             }
             for report in reports
         }
-        yield Cluster(remotes, found.addresses, able, privilege, power_command, keep)
+        yield Cluster(remotes, reachable.addresses, capabilities, privilege, power_command, keep)
 
 
 def check_together(
-    made: Hosts, plan: HostsPlan, ports: Sequence[ServerPort], *, accept_new: bool = False
+    hosts: Hosts, plan: HostsPlan, ports: Sequence[ServerPort], *, accept_new: bool = False
 ) -> tuple[list[HostReport], Reachability]:
-    """What `cluster` finds out about hosts, each for itself and between those that can be used."""
-    reports = check_hosts(made.names, made.ssh_config, plan.ssh, accept_new=accept_new, directory=plan.directory)
+    """What `open_cluster` finds out about hosts, each for itself and between those that can be used."""
+    reports = check_hosts(hosts.names, hosts.ssh_config, plan.ssh, accept_new=accept_new, directory=plan.directory)
     usable = [report.host for report in reports if report.usable]
-    with connected(usable, made.ssh_config, plan.ssh, accept_new=accept_new) as (remotes, privilege):
-        return reports, _reach(remotes, made, plan, ports, privilege)
+    with connected(usable, hosts.ssh_config, plan.ssh, accept_new=accept_new) as (remotes, privilege):
+        return reports, _reach(remotes, hosts, plan, ports, privilege)
 
 
 @contextlib.contextmanager
@@ -111,12 +111,12 @@ def connected(
 
 def _reach(
     remotes: Mapping[str, Remote],
-    made: Hosts,
+    hosts: Hosts,
     plan: HostsPlan,
     ports: Sequence[ServerPort],
     privilege: Mapping[str, str],
 ) -> Reachability:
-    return reachability.probe(remotes, made, ports, privilege, network=plan.network, given=plan.addresses)
+    return reachability.probe(remotes, hosts, ports, privilege, network=plan.network, given=plan.addresses)
 
 
 def _refuse_unusable(reports: Sequence[HostReport]) -> None:

@@ -6,8 +6,8 @@ The rules:
 2.  Any other host has to stand in `[hosts] allowed` of the plan.  The option --yes-i-own-these-hosts puts all hosts of
     a command there, so a run that is repeated from its folder has the consent of the first.  A copy of that folder has
     none (`harness.plan.trust`).
-3.  Whatever runs servers or faults on hosts gets them from `harness.runs.cluster`, which asks here.  To look at hosts,
-    and to heal them, takes no consent.
+3.  Whatever runs servers or faults on hosts gets them from `harness.runs.cluster`, which asks here.  Checking hosts
+    and healing them need no consent.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from onethrone.nemesis.formatting import join_names
 OPTION = "--yes-i-own-these-hosts"
 
 
-def with_consent(hosts: HostsPlan, given: bool) -> HostsPlan:
+def with_consent(hosts: HostsPlan, confirmed: bool) -> HostsPlan:
     """The plan's hosts, all of them allowed if their owner says so with the command.  Raises UsageError without."""
-    if given:
+    if confirmed:
         hosts = msgspec.structs.replace(hosts, allowed=() if (spec := host_spec(hosts)).provisioned else spec.names)
     check(hosts)
     return hosts
@@ -41,20 +41,20 @@ def check(hosts: HostsPlan) -> None:
 
 def check_all(ensembles: Iterable[HostsPlan]) -> None:
     """The same for the hosts of many runs, in one error."""
-    strangers = list(dict.fromkeys(name for hosts in ensembles for name in _strangers(hosts)))
-    if strangers:
-        names = ", ".join(f'"{name}"' for name in strangers)
+    forbidden = list(dict.fromkeys(name for hosts in ensembles for name in _forbidden(hosts)))
+    if forbidden:
+        names = ", ".join(f'"{name}"' for name in forbidden)
         raise UsageError(
-            f"hosts: faults would hit {join_names(strangers)}, which Onethrone did not make",
+            f"hosts: faults would hit {join_names(forbidden)}, which Onethrone did not make",
             remedy=f"If you may break them, add {OPTION}, or write allowed = [{names}] under [hosts] in the plan.",
         )
 
 
-def _strangers(hosts: HostsPlan) -> list[str]:
-    """Those that nobody allowed."""
+def _forbidden(hosts: HostsPlan) -> list[str]:
+    """The hosts that nobody allowed faults on."""
     spec = host_spec(hosts)
-    strangers = [name for name in spec.names if name not in hosts.allowed]
-    return [] if spec.provisioned or not strangers or _made_here(spec) else strangers
+    forbidden = [name for name in spec.names if name not in hosts.allowed]
+    return [] if spec.provisioned or not forbidden or _made_here(spec) else forbidden
 
 
 def _made_here(spec: HostSpec) -> bool:
@@ -64,8 +64,8 @@ def _made_here(spec: HostSpec) -> bool:
     config = spec.ssh_config.resolve()
     for scheme in registry.schemes():
         with contextlib.suppress(UsageError):  # a package that cannot be loaded made none of them
-            for standing in registry.provisioner(scheme).list():
-                made = standing.hosts
-                if made.ssh_config is not None and made.ssh_config.resolve() == config:
-                    return {*spec.names} <= {*made.names}
+            for running in registry.provisioner(scheme).list():
+                hosts = running.hosts
+                if hosts.ssh_config is not None and hosts.ssh_config.resolve() == config:
+                    return {*spec.names} <= {*hosts.names}
     return False

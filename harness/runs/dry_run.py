@@ -1,7 +1,7 @@
-"""What a run would do, in words: `onethrone run --dry-run`.  Nothing is made, and nothing on a host is changed.
+"""Describes what a run would do: `onethrone run --dry-run`.  Nothing is created, and nothing on a host is changed.
 
 Hosts are only connected to if servers that run there have to be found (`[attach]`), and then only read.
-Of a foreign plan (`harness.plan.trust`) nothing is executed, trusted or not, so its hosts are never connected to.
+Nothing in a foreign plan (`harness.plan.trust`) is executed, trusted or not, so its hosts are never connected to.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from onethrone.nemesis.faults import KINDS, Fault
 from onethrone.nemesis.formatting import join_names
 from onethrone.nemesis.schedule import Schedule
 
-USUAL = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.DUP)
+COMMON_CAPABILITIES = (storm.NFT, storm.TBF, storm.FRAMES, storm.FAKETIME, storm.DUP)
 """Capabilities that most hosts have.  What these hosts have shows when a run tries, also for kinds that are asked
 for."""
 RUN = "RUN"
@@ -43,27 +43,27 @@ class DryRun(NamedTuple):
 
 
 def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
-    """`foreign`: the plan brings more than data, and is not this user's.
+    """`foreign`: the plan contains more than data, and is not this user's.
 
     Raises UsageError where a run would be refused for what is known by now.
     """
-    given, left_out = scheduling.load_schedule(plan)
+    fixed_schedule, left_out = scheduling.load_schedule(plan)
     directory = f"{plan.hosts.directory}/{RUN}"
-    system, ensemble = system_there(plan, directory, connect=not foreign)
-    if given is not None:
-        generator.check_events(given, events_of(system), plan.nemesis.schedule)
-    kinds = plan.nemesis.kinds if given is None else [fault.kind for fault in given.faults]
-    assumed = dict.fromkeys([*USUAL, *(KINDS[kind].needs for kind in kinds)], "")
+    system, ensemble = locate_system(plan, directory, connect=not foreign)
+    if fixed_schedule is not None:
+        generator.check_events(fixed_schedule, events_of(system), plan.nemesis.schedule)
+    kinds = plan.nemesis.kinds if fixed_schedule is None else [fault.kind for fault in fixed_schedule.faults]
+    assumed = dict.fromkeys([*COMMON_CAPABILITIES, *(KINDS[kind].needs for kind in kinds)], "")
     capabilities = scheduling.usable_capabilities(dict.fromkeys(ensemble.nodes, assumed), system)
-    schedule, over_limits = scheduling.choose(plan, system, ensemble, capabilities, given)
-    brought = _brought(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
-    lines = [*brought, *_on_hosts(plan, system, ensemble, directory), "", *_in_time(schedule)]
+    schedule, over_limits = scheduling.choose(plan, system, ensemble, capabilities, fixed_schedule)
+    unsafe = _describe_unsafe(trust.unsafe_values(tomllib.loads(plan.to_toml())), Path(), foreign)
+    lines = [*unsafe, *_describe_hosts(plan, system, ensemble, directory), "", *_describe_schedule(schedule)]
     if left_out or over_limits:
         lines.append(f"Left out: {left_out or over_limits}.")
     if plan.nemesis.max_down is not None:
-        most = plural(plan.nemesis.max_down, "server")
-        lines.append(f"At most {most} may be down at a time (--max-down): faults wait until servers have rejoined.")
-    if given is None:
+        limit = plural(plan.nemesis.max_down, "server")
+        lines.append(f"At most {limit} may be down at a time (--max-down): faults wait until servers have rejoined.")
+    if fixed_schedule is None:
         lines += ["", "Hosts that cannot do one of these faults get another schedule. To run exactly this one, save it"]
         lines.append("with --dry-run --json, and give the file to --schedule.")
     return DryRun(schedule, "\n".join(lines))
@@ -72,18 +72,18 @@ def dry_run(plan: Plan, *, foreign: bool = False) -> DryRun:
 def without_system(plan: Plan, untrusted: trust.Untrusted) -> tuple[Schedule | None, str]:
     """The given schedule, if any, and all that can be said of a foreign plan without making its system."""
     schedule, _ = scheduling.load_schedule(plan.replace(nemesis=NemesisPlan(schedule=plan.nemesis.schedule)))
-    lines = _brought(untrusted.brought, untrusted.path.resolve().parent, foreign=True)
+    lines = _describe_unsafe(untrusted.unsafe, untrusted.path.resolve().parent, foreign=True)
     lines.append("The system was not loaded. It may run anything, here as you and on each host as root.")
-    return schedule, "\n".join([*lines, *(["", *_in_time(schedule)] if schedule else [])])
+    return schedule, "\n".join([*lines, *(["", *_describe_schedule(schedule)] if schedule else [])])
 
 
-def _brought(brought: list[trust.UnsafeValue], folder: Path, foreign: bool) -> list[str]:
-    if not brought:
+def _describe_unsafe(unsafe: list[trust.UnsafeValue], folder: Path, foreign: bool) -> list[str]:
+    if not unsafe:
         return []
-    return ["The plan brings more than data:", *trust.listing(brought, folder), *([FOREIGN] if foreign else []), ""]
+    return ["The plan contains more than data:", *trust.listing(unsafe, folder), *([FOREIGN] if foreign else []), ""]
 
 
-def system_there(plan: Plan, directory: str, *, connect: bool = True) -> tuple[System, Ensemble]:
+def locate_system(plan: Plan, directory: str, *, connect: bool = True) -> tuple[System, Ensemble]:
     """The system under test, and who takes part.  Servers that run already are looked for on their hosts."""
     spec = host_spec(plan.hosts)
     if not (plan.attach.wanted and connect):
@@ -94,7 +94,7 @@ def system_there(plan: Plan, directory: str, *, connect: bool = True) -> tuple[S
         return attach(plan, Cluster(remotes, addresses, {}, privilege), directory)
 
 
-def _on_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
+def _describe_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) -> Iterator[str]:
     spec = host_spec(plan.hosts)
     if spec.provisioned:
         yield f"{spec.text} is made on this machine, and removed at the end."
@@ -103,7 +103,7 @@ def _on_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) ->
         yield f"  makes the folder {directory}, and removes it at the end"
         yield f"  runs an injector as root, which undoes all faults after {plan.nemesis.lease_s:g} s without contact"
         if isinstance(system, AttachedSystem):
-            yield from _attached(system, name)
+            yield from _describe_attached(system, name)
         elif plan.attach.wanted:
             yield "  looks for the server of [attach], follows its log, and starts it again after each fault"
         else:
@@ -116,44 +116,44 @@ def _on_hosts(plan: Plan, system: System, ensemble: Ensemble, directory: str) ->
 
 
 def _other_commands(system: System, name: str, *, first: bool) -> Iterator[str]:
-    life = system.lifecycle()
-    if first and isinstance(life, SupportsPrepare) and (words := life.prepare(name)):
-        yield f"  prepares the servers with: {_one_line(words)}"
-    if isinstance(life, SupportsStepDown) and (step_down := life.step_down(name)):
+    lifecycle = system.lifecycle()
+    if first and isinstance(lifecycle, SupportsPrepare) and (argv := lifecycle.prepare(name)):
+        yield f"  prepares the servers with: {_one_line(argv)}"
+    if isinstance(lifecycle, SupportsStepDown) and (step_down := lifecycle.step_down(name)):
         yield f"  for the fault step-down, runs: {_one_line(step_down)}"
 
 
-def _one_line(words: Sequence[str]) -> str:
-    return shlex.join(words).replace("\n", "\\n")
+def _one_line(argv: Sequence[str]) -> str:
+    return shlex.join(argv).replace("\n", "\\n")
 
 
-def _attached(system: AttachedSystem, name: str) -> Iterator[str]:
+def _describe_attached(system: AttachedSystem, name: str) -> Iterator[str]:
     server = system.injector_spec(name)
     yield f"  follows the log of {server['what']}: {' '.join(system.command(name).argv[3:])}"
     if server["hold"]:
-        yield f"  when a fault ends the server: SIGKILL to its processes, and {_shown(server['hold'])}"
+        yield f"  when a fault ends the server: SIGKILL to its processes, and {_as_typed(server['hold'])}"
     if server["start"]:
-        yield f"  when the fault is over: {_shown(server['start'])}"
-    for kinds, why in _refused(system, name):
+        yield f"  when the fault is over: {_as_typed(server['start'])}"
+    for kinds, why in _unsupported_faults(system, name):
         yield f"  never does {join_names(kinds)}: {why}"
 
 
-def _shown(command: Sequence[str]) -> str:
+def _as_typed(command: Sequence[str]) -> str:
     """The command as somebody would type it."""
     return command[2] if command[:2] == ["sh", "-c"] else " ".join(command)
 
 
-def _refused(system: System, name: str) -> Iterator[tuple[list[str], str]]:
-    cannot = system.unsupported_faults(name)
-    for why in dict.fromkeys(cannot.values()):
-        yield [kind for kind, reason in cannot.items() if reason == why], why
+def _unsupported_faults(system: System, name: str) -> Iterator[tuple[list[str], str]]:
+    unsupported = system.unsupported_faults(name)
+    for why in dict.fromkeys(unsupported.values()):
+        yield [kind for kind, reason in unsupported.items() if reason == why], why
 
 
-def _in_time(schedule: Schedule) -> Iterator[str]:
+def _describe_schedule(schedule: Schedule) -> Iterator[str]:
     faults = plural(len(schedule.faults), "fault")
     yield f"{faults} in {schedule.duration_s:g} s, counted from the first leader on:"
     for fault in schedule.faults:
-        yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {_words(schedule, fault)}"
+        yield f"  {fault.at_s:6.1f} s  {fault.id:<4} {_describe_fault(schedule, fault)}"
     yield ""
     for kind in dict.fromkeys(fault.kind for fault in schedule.faults):
         yield f"{kind}: {KINDS[kind].doc}"
@@ -161,9 +161,9 @@ def _in_time(schedule: Schedule) -> Iterator[str]:
         yield f"{shape}: {(grudges.SHAPES[shape].__doc__ or '').strip().splitlines()[0]}"
 
 
-def _words(schedule: Schedule, fault: Fault) -> str:
-    whom = f" ({fault.targets})" if fault.targets else ""
+def _describe_fault(schedule: Schedule, fault: Fault) -> str:
+    targets = f" ({fault.targets})" if fault.targets else ""
     params = "".join(f", {name} {value}" for name, value in fault.params.items())
     waits = "" if fault.when is None else f', when it reports "{fault.when.event}"'
     lasts = f"for {fault.for_s:.1f} s" if fault.for_s is not None else f"until {schedule.everyone_at_s:g} s"
-    return f"{fault.kind}{' ' * bool(fault.shape)}{fault.shape}{whom} {lasts}{params}{waits}"
+    return f"{fault.kind}{' ' * bool(fault.shape)}{fault.shape}{targets} {lasts}{params}{waits}"

@@ -1,8 +1,8 @@
-"""Drives the conductor (`nemesis.scheduler`) on hosts: its times, its threads, and what it writes.
+"""Drives the nemesis scheduler (`nemesis.scheduler`) on real hosts: its timers, its threads, and its ops.
 
-The conductor's calls and the ops that follow from them are made under one lock, so that the history's order is the
-order of the conductor's decisions.  Orders are sent by the threads of a pool that is as large at the end of the night
-as at its beginning; a host that does not answer occupies one of them until the deadline.
+The scheduler's calls and the ops that follow from them are made under one lock, so that the history's order is the
+order of the scheduler's decisions.  Requests are sent from a thread pool of fixed size;
+a host that does not answer occupies one of them until the deadline.
 
 A fault that is due waits for servers to rejoin (`NemesisScheduler.servers_to_await`), and the rest of the schedule
 comes later by as much.  Each wait takes at most `rejoin_s`; all waits together take at most that, plus the length of
@@ -60,22 +60,22 @@ REJOIN_POLL_S = 0.05
 """Seconds between two checks of whether servers have rejoined."""
 
 SendAll = Callable[[Mapping[str, Request], float], Mapping[str, Answer]]
-"""Sends each host its order, all at once, and returns what each answered within the deadline (s) for its speed."""
+"""Sends each host its request, all at once, and returns what each answered within the deadline (s) for its speed."""
 SendArmed = Callable[[Mapping[str, Request], When, threading.Event], Mapping[str, Answer]]
-"""Sends each host an order that waits for an event, and returns when one has done it, or the run is over."""
+"""Sends each host a request that waits for an event, and returns when one has done it, or the run is over."""
 Step = Dispatch | Arm | Retry | StopAfter
 
 
-class ConductorOnHosts:
-    """Carries one schedule out.  `run` returns when it is over, or when the history can no longer be written."""
+class NemesisDriver:
+    """Runs one schedule.  `run` returns when it is over, or when the history can no longer be written."""
 
     def __init__(
         self,
         schedule: Schedule,
         send_all: SendAll,
         addresses: Mapping[str, tuple[str, ...]],
-        record: Recorder,
-        observer: ClusterMonitor,
+        recorder: Recorder,
+        monitor: ClusterMonitor,
         progress: Progress,
         arm: SendArmed | None = None,
         settle_s: float | None = None,
@@ -88,25 +88,25 @@ class ConductorOnHosts:
         `detect_s` is how long the system takes to notice a lost peer.  For that long after a fault, a server that was
         hit counts as down whatever it reported last: it may be about to find that it was dropped.
         """
-        self._conductor = NemesisScheduler(schedule, limits)
+        self._scheduler = NemesisScheduler(schedule, limits)
         self._schedule = schedule
         self._send_all = send_all
         self._arm = arm
-        self._waiting = sum(fault.when is not None for fault in schedule.faults)
-        self._over = threading.Event()
+        self._triggered = sum(fault.when is not None for fault in schedule.faults)
+        self._finished = threading.Event()
         self._disarm = threading.Event()
         """Set while hosts must not begin faults by themselves."""
         self._detect_s = detect_s
         self._rejoin_s = rejoin_s
-        self._wait_left_s = rejoin_s + schedule.duration_s
-        self._in_doubt_until: dict[str, float] = {}
+        self._wait_budget_s = rejoin_s + schedule.duration_s
+        self._unconfirmed_until: dict[str, float] = {}
         """By server that a fault has released: from when its reports count again, by `time.monotonic`."""
         self._overdue: set[str] = set()
         """The servers that did not rejoin in time."""
         self._addresses = addresses
         self._settle_s = settle_s
-        self._record = record
-        self._observer = observer
+        self._recorder = recorder
+        self._monitor = monitor
         self._progress = progress
         self._lock = threading.Lock()
         self.errors: list[str] = []
@@ -115,161 +115,168 @@ class ConductorOnHosts:
         """The faults that hosts did not confirm to be over, after every try."""
 
     def run(self) -> None:
-        """Walk through the timeline, then take back what is left."""
+        """Walk through the timeline, then undo what is left."""
         started = time.monotonic()
         # A fault that waits for an event has a thread while it waits and lasts; no more are made than wait at once.
-        with ThreadPoolExecutor(STEPS_AT_ONCE + self._waiting, thread_name_prefix="nemesis") as pool:
+        with ThreadPoolExecutor(STEPS_AT_ONCE + self._triggered, thread_name_prefix="nemesis") as pool:
             try:
-                for due in self._conductor.timeline():
-                    if self._settle_s is not None and due.step != STOP:
-                        started += self._settled(self._settle_s)
-                    wait_s = started + due.at_s - time.monotonic()
-                    if not self._ends_within(wait_s) and due.step == START:
-                        started += self._await_leader(due) + self._await_servers()
+                for entry in self._scheduler.timeline():
+                    if self._settle_s is not None and entry.step != STOP:
+                        started += self._await_settled(self._settle_s)
+                    wait_s = started + entry.at_s - time.monotonic()
+                    if not self._ends_within(wait_s) and entry.step == START:
+                        started += self._await_leader(entry) + self._await_servers()
                     if self._ends_within(0.0):
                         break
-                    self._due(pool, due)
+                    self._on_due(pool, entry)
             finally:
-                self._over.set()
-                with self._noted("the end"):
-                    self._begin(pool, self._decided(self._conductor.undo_all))
+                self._finished.set()
+                with self._catching("the end"):
+                    self._submit(pool, self._decide(self._scheduler.undo_all))
 
     def _ends_within(self, wait_s: float) -> bool:
         """Waits this long, unless the schedule has to end early; returns whether it has to."""
-        return any(self._record.failed.wait(slice_s) or self.not_undone for slice_s in signals.slices(wait_s))
+        return any(self._recorder.failed.wait(slice_s) or self.not_undone for slice_s in signals.slices(wait_s))
 
     def _await_servers(self) -> float:
         """Waits until the servers are back that the next fault needs; returns how long that took, in seconds."""
         if not (awaited := self._awaited()):
             return 0.0
         self._progress.log(f"the next fault waits for {join_names(sorted(awaited))} to be back")
-        began, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_left_s)
+        started, deadline_s = time.monotonic(), min(self._rejoin_s + self._detect_s, self._wait_budget_s)
         while (awaited := self._awaited()) and not self._ends_within(REJOIN_POLL_S):
-            if time.monotonic() - began > deadline_s:
+            if time.monotonic() - started > deadline_s:
                 self._overdue |= awaited
                 late = join_names(sorted(awaited))
                 self._progress.log(
                     f"{late} did not rejoin within {deadline_s:.0f} s; faults over the limit are skipped"
                 )
-        waited_s = time.monotonic() - began
-        self._wait_left_s = max(0.0, self._wait_left_s - waited_s)
+        waited_s = time.monotonic() - started
+        self._wait_budget_s = max(0.0, self._wait_budget_s - waited_s)
         return waited_s
 
     def _awaited(self) -> set[str]:
         with self._lock:
             view = self._view()
-            self._overdue &= view.absent.union(self._conductor.servers_to_await(view))
-            return self._conductor.servers_to_await(view) - self._overdue
+            self._overdue &= view.absent.union(self._scheduler.servers_to_await(view))
+            return self._scheduler.servers_to_await(view) - self._overdue
 
-    def _settled(self, deadline_s: float) -> float:
+    def _await_settled(self, deadline_s: float) -> float:
         """Waits until every server follows one leader; returns how long that took, in seconds."""
-        began = time.monotonic()
-        if not self._observer.wait(lambda seen: seen.converged(self._addresses), deadline_s):
+        started = time.monotonic()
+        if not self._monitor.wait(lambda monitor: monitor.converged(self._addresses), deadline_s):
             self._progress.log(f"not every server follows one leader after {deadline_s:g} s; going on")
-        return time.monotonic() - began
+        return time.monotonic() - started
 
-    def _await_leader(self, due: TimelineEntry) -> float:
-        """Before the leader is cut off for act one, waits until there is one; returns how long that took, in seconds.
+    def _await_leader(self, entry: TimelineEntry) -> float:
+        """Before the leader is cut off for majority recovery, waits until there is one; returns the seconds waited.
 
-        That cut is the run's test of `stepping-down`, and the last bout may have left an election unfinished.
+        That cut is the run's test of `stepping-down`, and the last burst may have left an election unfinished.
         """
-        fault, schedule = due.fault, self._schedule
-        if fault is None or (due.step, fault.kind, fault.targets, fault.for_s) != (START, ISOLATE.kind, "leader", None):
+        fault, schedule = entry.fault, self._schedule
+        if fault is None or (entry.step, fault.kind, fault.targets, fault.for_s) != (
+            START,
+            ISOLATE.kind,
+            "leader",
+            None,
+        ):
             return 0.0
-        if any(other.for_s and other.at_s <= due.at_s < schedule.end_s(other) for other in schedule.faults):
+        if any(other.for_s and other.at_s <= entry.at_s < schedule.end_s(other) for other in schedule.faults):
             return 0.0  # waiting would prolong a fault that may be what prevents an election
-        began = time.monotonic()
-        self._observer.wait(lambda seen: seen.view().leader is not None, schedule.everyone_at_s - due.at_s)
-        return time.monotonic() - began
+        started = time.monotonic()
+        self._monitor.wait(lambda monitor: monitor.view().leader is not None, schedule.everyone_at_s - entry.at_s)
+        return time.monotonic() - started
 
-    def _due(self, pool: ThreadPoolExecutor, due: TimelineEntry) -> None:
-        with contextlib.nullcontext() if due.fault is None else self._noted(f"{due.fault.id} {due.fault.kind}"):
-            self._begin(pool, self._decided(lambda: self._conductor.on_due(due, self._view())))
+    def _on_due(self, pool: ThreadPoolExecutor, entry: TimelineEntry) -> None:
+        with (
+            contextlib.nullcontext() if entry.fault is None else self._catching(f"{entry.fault.id} {entry.fault.kind}")
+        ):
+            self._submit(pool, self._decide(lambda: self._scheduler.on_due(entry, self._view())))
 
     def _view(self) -> View:
         now = time.monotonic()
-        in_doubt = {server for server, until in self._in_doubt_until.items() if now < until}
-        view = self._observer.view(self._conductor.broken)
-        return msgspec.structs.replace(view, absent=frozenset(self._observer.absent() | in_doubt))
+        unconfirmed = {server for server, until in self._unconfirmed_until.items() if now < until}
+        view = self._monitor.view(self._scheduler.broken)
+        return msgspec.structs.replace(view, absent=frozenset(self._monitor.absent() | unconfirmed))
 
-    def _begin(self, pool: ThreadPoolExecutor, steps: list[Step]) -> None:
+    def _submit(self, pool: ThreadPoolExecutor, steps: list[Step]) -> None:
         for step in steps:
-            pool.submit(self._carry_out, step)
+            pool.submit(self._run_step, step)
 
-    def _decided(self, decide: Callable[[], Commands]) -> list[Step]:
-        """The steps that the conductor decided on.  Its notes are in the history when this returns."""
+    def _decide(self, decide: Callable[[], Commands]) -> list[Step]:
+        """The steps that the scheduler decided on.  Its ops are in the history when this returns."""
         with self._lock:
-            todo = decide()
-            self._observer.faults_in_force = self._conductor.active
-            notes = [what for what in todo if isinstance(what, RecordOp)]
-            given_up = self._track_stops(notes)
-            for note in notes:
-                self._record.note(note.process, note.type, note.f, note.value, error=note.error, at=note.at)
-        for words in filter(None, map(_words, notes)):
-            self._progress.log(words)
+            commands = decide()
+            self._monitor.faults_in_force = self._scheduler.active
+            ops = [command for command in commands if isinstance(command, RecordOp)]
+            given_up = self._track_stops(ops)
+            for op in ops:
+                self._recorder.note(op.process, op.type, op.f, op.value, error=op.error, at=op.at)
+        for line in filter(None, map(_progress_line, ops)):
+            self._progress.log(line)
         for failure in given_up:
             self._progress.log(f"{failure.message}; no more faults are injected")
-        return [what for what in todo if not isinstance(what, RecordOp)]
+        return [command for command in commands if not isinstance(command, RecordOp)]
 
-    def _track_stops(self, notes: list[RecordOp]) -> list[UndoFailure]:
+    def _track_stops(self, ops: list[RecordOp]) -> list[UndoFailure]:
         """Takes note of the stops that were answered.  Returns those that have just failed for the last time."""
-        for note in notes:
-            if note.resolved is not None and note.type != "invoke" and note.value["step"] == STOP:
-                released = broken(note.resolved.effects)
-                self._in_doubt_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
-        failures = self._conductor.undo_failures
-        (self._disarm.set if failures or self._over.is_set() else self._disarm.clear)()
+        for op in ops:
+            if op.resolved is not None and op.type != "invoke" and op.value["step"] == STOP:
+                released = broken(op.resolved.effects)
+                self._unconfirmed_until |= dict.fromkeys(released, time.monotonic() + self._detect_s)
+        failures = self._scheduler.undo_failures
+        (self._disarm.set if failures or self._finished.is_set() else self._disarm.clear)()
         given_up = [failure for failure in failures if failure.final and failure not in self.not_undone]
         self.not_undone += given_up
         return given_up
 
-    def _carry_out(self, step: Step) -> None:
+    def _run_step(self, step: Step) -> None:
         """In a thread: the step, and the ones that follow from the answers to it."""
         fault = step.fault if isinstance(step, Arm) else step.resolved.fault
         steps = [step]
-        with self._noted(f"{fault.id} {fault.kind}"):
+        with self._catching(f"{fault.id} {fault.kind}"):
             while steps:
                 step = steps.pop(0)
                 if isinstance(step, Dispatch):
-                    steps += self._decided(self._sent(step))
+                    steps += self._decide(self._send(step))
                 elif isinstance(step, Arm):
-                    steps += self._decided(self._armed(step))
-                elif isinstance(step, Retry) and self._record.failed.wait(step.after_s):
+                    steps += self._decide(self._await_trigger(step))
+                elif isinstance(step, Retry) and self._recorder.failed.wait(step.after_s):
                     return
                 else:
                     if isinstance(step, StopAfter):
-                        self._over.wait(step.for_s)
-                    steps += self._decided(lambda: self._conductor.on_timer(fault.id))
+                        self._finished.wait(step.for_s)
+                    steps += self._decide(lambda: self._scheduler.on_timer(fault.id))
 
-    def _armed(self, arm: Arm) -> Callable[[], Commands]:
-        """Waits for the event, and returns how to ask the conductor what to do about the answers."""
-        fault, origin_ns = arm.fault, self._record.origin_ns
+    def _await_trigger(self, arm: Arm) -> Callable[[], Commands]:
+        """Waits for the event, and returns how to ask the scheduler what to do about the answers."""
+        fault, origin_ns = arm.fault, self._recorder.origin_ns
         assert self._arm is not None
         assert fault.when is not None
         own = {host: resolved.requests(self._addresses) for host, resolved in arm.hosts.items() if resolved is not None}
-        orders = {host: own.get(host, {}).get(host, {"do": "ping", "fault": fault.id}) for host in arm.hosts}
-        asked_ns = time.monotonic_ns() - origin_ns
+        requests = {host: own.get(host, {}).get(host, {"do": "ping", "fault": fault.id}) for host in arm.hosts}
+        sent_ns = time.monotonic_ns() - origin_ns
 
-        def found(answer: Answer) -> HostAnswer:
-            began = asked_ns if answer.unknown else answer.began_ns - answer.time_error_ns - origin_ns
-            done = answer.done_ns - origin_ns
-            due = done - round(answer.verified.get("late_ms", 0) * 1e6)
-            return HostAnswer(answer.ok, answer.verified, answer.error, answer.unknown, began, done, due)
+        def convert(answer: Answer) -> HostAnswer:
+            started = sent_ns if answer.unknown else answer.began_ns - answer.time_error_ns - origin_ns
+            done_ns = answer.done_ns - origin_ns
+            due_ns = done_ns - round(answer.verified.get("late_ms", 0) * 1e6)
+            return HostAnswer(answer.ok, answer.verified, answer.error, answer.unknown, started, done_ns, due_ns)
 
         arm_hosts, when = self._arm, fault.when
-        answers = self._asked(fault, orders, lambda: arm_hosts(orders, when, self._disarm))
-        heard = {host: found(answer) for host, answer in answers.items()}
-        return lambda: self._conductor.on_trigger(fault.id, heard, self._view())
+        answers = self._request(fault, requests, lambda: arm_hosts(requests, when, self._disarm))
+        host_answers = {host: convert(answer) for host, answer in answers.items()}
+        return lambda: self._scheduler.on_trigger(fault.id, host_answers, self._view())
 
-    def _sent(self, send: Dispatch) -> Callable[[], Commands]:
-        """Sends, and returns how to ask the conductor what to do about the answers."""
-        resolved, origin_ns = send.resolved, self._record.origin_ns
-        orders = resolved.requests(self._addresses) if send.step == START else resolved.undo(self._addresses)
-        orders = {host: order for host, order in orders.items() if host not in send.done}
-        asked_ns = time.monotonic_ns()
-        answers = self._asked(resolved.fault, orders, lambda: self._send_all(orders, STEP_DEADLINE_S))
-        took_ms = (time.monotonic_ns() - asked_ns) / 1e6
-        found = {
+    def _send(self, send: Dispatch) -> Callable[[], Commands]:
+        """Sends, and returns how to ask the scheduler what to do about the answers."""
+        resolved, origin_ns = send.resolved, self._recorder.origin_ns
+        requests = resolved.requests(self._addresses) if send.step == START else resolved.undo(self._addresses)
+        requests = {host: request for host, request in requests.items() if host not in send.done}
+        sent_ns = time.monotonic_ns()
+        answers = self._request(resolved.fault, requests, lambda: self._send_all(requests, STEP_DEADLINE_S))
+        took_ms = (time.monotonic_ns() - sent_ns) / 1e6
+        host_answers = {
             host: HostAnswer(
                 answer.ok,
                 answer.verified,
@@ -280,61 +287,63 @@ class ConductorOnHosts:
             )
             for host, answer in answers.items()
         }
-        return lambda: self._conductor.on_answers(resolved.fault.id, found, took_ms)
+        return lambda: self._scheduler.on_answers(resolved.fault.id, host_answers, took_ms)
 
-    def _asked(
-        self, fault: Fault, orders: Mapping[str, Request], ask: Callable[[], Mapping[str, Answer]]
+    def _request(
+        self, fault: Fault, requests: Mapping[str, Request], send_requests: Callable[[], Mapping[str, Answer]]
     ) -> Mapping[str, Answer]:
         try:
-            return ask()
-        except Exception as error:  # the hosts may have done it: the conductor undoes what nobody knows of
+            return send_requests()
+        except Exception as error:  # the hosts may have done it: the scheduler undoes what nobody knows of
             LOG.exception("%s", fault.id)
-            self._failed(f"{fault.id} {fault.kind}", error)
-            return {host: Answer(ok=False, error="the harness failed to send", unknown=True) for host in orders}
+            self._add_error(f"{fault.id} {fault.kind}", error)
+            return {host: Answer(ok=False, error="the harness failed to send", unknown=True) for host in requests}
 
     @contextlib.contextmanager
-    def _noted(self, what: str) -> Iterator[None]:
+    def _catching(self, context: str) -> Iterator[None]:
         """A step that raises must not vanish in its thread: the run is incomplete then, and says why."""
         try:
             yield
         except Exception as error:
-            LOG.exception("%s", what)
-            self._failed(what, error)
+            LOG.exception("%s", context)
+            self._add_error(context, error)
 
-    def _failed(self, what: str, error: Exception) -> None:
-        self.errors.append(f"{what}: {describe_unexpected(error)}")
+    def _add_error(self, context: str, error: Exception) -> None:
+        self.errors.append(f"{context}: {describe_unexpected(error)}")
 
 
-def _words(note: RecordOp) -> str:
-    """The note for the progress on the terminal; "" where there is nothing to say."""
-    resolved, step = note.resolved, note.value.get("step")
+def _progress_line(op: RecordOp) -> str:
+    """The op as a line of progress; "" if it needs none."""
+    resolved, step = op.resolved, op.value.get("step")
     if resolved is None:
-        return _about_arm(note) if step == ARM else PHASES.get(str(note.value["phase"]), str(note.value["phase"]))
+        return _arm_progress_line(op) if step == ARM else PHASES.get(str(op.value["phase"]), str(op.value["phase"]))
     short = f"{resolved.fault.id} {resolved.fault.kind}"
-    if note.type == "invoke":
+    if op.type == "invoke":
         return ""
     if step == STOP:
-        return f"{short} is over" if note.type == "ok" else f"{short}: not surely over: {note.error}"
-    if note.type == "ok":
-        after = f"{note.value['late_ms']:.1f} ms after its event" if "late_ms" in note.value else ""
-        after = after or f"in {note.value['in_place_ms']:.0f} ms"
-        return f"{resolved.fault.id} {_in_words(resolved)}  [verified {after}]"
+        return f"{short} is over" if op.type == "ok" else f"{short}: not surely over: {op.error}"
+    if op.type == "ok":
+        after = f"{op.value['late_ms']:.1f} ms after its event" if "late_ms" in op.value else ""
+        after = after or f"in {op.value['in_place_ms']:.0f} ms"
+        return f"{resolved.fault.id} {_describe_fault(resolved)}  [verified {after}]"
     if not resolved.hosts:
-        return f"{short}: {note.error}"
-    return f"{resolved.fault.id} {_in_words(resolved)}: not in effect: {note.error}"
+        return f"{short}: {op.error}"
+    return f"{resolved.fault.id} {_describe_fault(resolved)}: not in effect: {op.error}"
 
 
-def _about_arm(note: RecordOp) -> str:
-    short = f"{note.value['fault']} {note.f}"
-    if note.type == "invoke":
-        return f"{short} waits for the event {note.value['when']['event']!r}"
-    return "" if note.type == "ok" else f"{short}: not in effect: {note.error}"
+def _arm_progress_line(op: RecordOp) -> str:
+    short = f"{op.value['fault']} {op.f}"
+    if op.type == "invoke":
+        return f"{short} waits for the event {op.value['when']['event']!r}"
+    return "" if op.type == "ok" else f"{short}: not in effect: {op.error}"
 
 
-def _in_words(resolved: Resolved) -> str:
+def _describe_fault(resolved: Resolved) -> str:
     fault = resolved.fault
     params = " ".join(f"{name}={value}" for name, value in fault.params.items())
-    whom = ", ".join(resolved.targets or resolved.hosts)
+    targets = ", ".join(resolved.targets or resolved.hosts)
     return " ".join(
-        filter(None, [fault.kind, fault.shape, params, f"of {whom}", f"({resolved.reason})" if resolved.reason else ""])
+        filter(
+            None, [fault.kind, fault.shape, params, f"of {targets}", f"({resolved.reason})" if resolved.reason else ""]
+        )
     )

@@ -1,14 +1,14 @@
-"""Faults of whole hosts: who has power over them carries these out, and the host itself only notices afterwards.
+"""Faults of whole hosts (freeze, power cut): the power command applies them, and the host notices only afterwards.
 
-Of a host that stands still, or is without power, no answer is expected (`Injector.away`).
+No answer is expected from a host that is frozen or powered off (`Injector.offline`).
 
 The rules:
 
 1.  One fault at a time holds a whole host.  A second one is refused.
-2.  A server is held still, and all that it has reported is fetched, before its host loses its power.  So the history
+2.  A server is paused, and all that it has reported is fetched, before its host loses its power.  So the history
     is complete: the server had nothing more to say.  The ends of its logs are fetched, too, and put back after the
     boot, so that the run can be replayed.
-3.  A power cut is over when the host has booted anew, and the harness has started its injector and its server again.
+3.  A power cut is over when the host has booted again, and the harness has started its injector and its server again.
 4.  A refusal leaves everything as it was.
 5.  What a host lost is the evidence: the time that passed without its clock (`lost_ms`), or the life of its kernel
     (`boot_id`).
@@ -29,135 +29,136 @@ from onethrone.harness.hosts.reboots import boot_id
 from onethrone.harness.runs.cluster import Cluster
 from onethrone.nemesis.faults import Request
 
-BACK_S = 60.0
+THAW_DEADLINE_S = 60.0
 """Maximum seconds for a thawed host to answer."""
-LAST_WORDS_S = 15.0
+DRAIN_DEADLINE_S = 15.0
 """Maximum seconds for all that a server has reported to come, before its host loses its power."""
 _PAUSE = "pause"
 """What is done to a server first: the injector's word, and what holds the host until the power is cut."""
 
 
 class PowerFaults:
-    """Carries out the orders that are not for injectors."""
+    """Applies the requests that are for the power command, not for injectors."""
 
     def __init__(
         self,
-        hosts: Cluster,
+        cluster: Cluster,
         injectors: Mapping[str, Injector],
         lease_s: float,
-        died: Callable[[str], None],
-        start_again: Callable[[str, str], None],
-        ends_of_logs: Callable[[str], str] = lambda _: "",
+        on_power_loss: Callable[[str], None],
+        reboot: Callable[[str, str], None],
+        read_log_tails: Callable[[str], str] = lambda _: "",
     ) -> None:
-        """`died(host)`: it has lost its power.
+        """`on_power_loss(host)`: it has lost its power.
 
-        `start_again(host, ends)`: it has it again; returns when its server runs.  `ends` are from `ends_of_logs(host)`.
+        `reboot(host, tails)`: it has power again; returns when its server runs.
+        `tails` are from `read_log_tails(host)`.
         """
-        self._power = PowerController(hosts.power_command, lease_s) if hosts.power_command is not None else None
-        self._remotes = hosts.remotes
-        self._boots: dict[str, str] = {}
+        self._power = PowerController(cluster.power_command, lease_s) if cluster.power_command is not None else None
+        self._remotes = cluster.remotes
+        self._boot_ids: dict[str, str] = {}
         """By host without power: the id of its last boot."""
         self._injectors = injectors
-        self._died = died
-        self._start_again = start_again
-        self._ends_of_logs = ends_of_logs
-        self._ends: dict[str, str] = {}
+        self._on_power_loss = on_power_loss
+        self._reboot = reboot
+        self._read_log_tails = read_log_tails
+        self._log_tails: dict[str, str] = {}
         self._held: dict[str, tuple[str, str]] = {}
         """By host: the fault that holds it, and what that did to it."""
 
     def close(self) -> list[str]:
-        """What is still frozen or without power is given back.  Returns what is not, and what to do, in sentences."""
+        """Thaw and power on every host.  Returns what could not be undone, and what to do about it."""
         return self._power.close() if self._power is not None else []
 
-    def send_all(self, orders: Mapping[str, Request]) -> dict[str, Answer]:
-        """Each host its order; by host the answer."""
-        with ThreadPoolExecutor(len(orders)) as pool:
-            return dict(zip(orders, pool.map(self._carry_out, orders, orders.values()), strict=True))
+    def send_all(self, requests: Mapping[str, Request]) -> dict[str, Answer]:
+        """Apply each host's request.  Returns the answers by host."""
+        with ThreadPoolExecutor(len(requests)) as pool:
+            return dict(zip(requests, pool.map(self._apply, requests, requests.values()), strict=True))
 
-    def _carry_out(self, host: str, order: Request) -> Answer:
-        began = time.monotonic_ns()
-        fault, do = order["fault"], order["do"]
+    def _apply(self, host: str, request: Request) -> Answer:
+        began_ns = time.monotonic_ns()
+        fault, action = request["fault"], request["do"]
         try:
-            verified = self._give_back(host, fault) if do == "undo" else self._begin(host, fault, do)
+            verified = self._undo(host, fault) if action == "undo" else self._start(host, fault, action)
         except HostError as error:
             unknown = isinstance(error, DeadlinePassed) or self._held.get(host, ("",))[0] == fault
-            return Answer(False, error=error.message, unknown=unknown, began_ns=began, done_ns=began, host=host)
-        return Answer(True, verified, began_ns=began, done_ns=time.monotonic_ns(), host=host)
+            return Answer(False, error=error.message, unknown=unknown, began_ns=began_ns, done_ns=began_ns, host=host)
+        return Answer(True, verified, began_ns=began_ns, done_ns=time.monotonic_ns(), host=host)
 
-    def _begin(self, host: str, fault: str, do: str) -> dict[str, Any]:
+    def _start(self, host: str, fault: str, action: str) -> dict[str, Any]:
         assert self._power is not None
-        holds = self._held.setdefault(host, (fault, do))
+        holds = self._held.setdefault(host, (fault, action))
         if holds[0] != fault:
             raise HostError(host, f"{holds[0]} holds the whole host")
-        if do == POWER_OFF:
-            self._hear_last_words(host, fault)
+        if action == POWER_OFF:
+            self._pause_and_drain(host, fault)
         self._injectors[host].offline = True
         try:
-            self._power.do(do, host)
+            self._power.do(action, host)
         except HostError:
             with contextlib.suppress(HostError):  # nobody knows what it is: the fault counts as begun
-                self._withdraw(host, fault, do)
+                self._withdraw(host, fault, action)
             raise
-        if do == POWER_OFF:
-            self._died(host)
-        return {"status": "frozen" if do == FREEZE else "off"}
+        if action == POWER_OFF:
+            self._on_power_loss(host)
+        return {"status": "frozen" if action == FREEZE else "off"}
 
-    def _hear_last_words(self, host: str, fault: str) -> None:
-        """Holds the server still, and fetches all that it has reported.  Raises HostError; then it runs on."""
+    def _pause_and_drain(self, host: str, fault: str) -> None:
+        """Pauses the server, and fetches all that it has reported.  Raises HostError; then it runs on."""
         injector = self._injectors[host]
         self._held[host] = (fault, _PAUSE)
         try:
-            self._boots[host] = boot_id(self._remotes[host])
-            injector.request(_PAUSE, LAST_WORDS_S, fault=fault).expect()
-            injector.drain(LAST_WORDS_S)
-            self._ends[host] = self._ends_of_logs(host)
+            self._boot_ids[host] = boot_id(self._remotes[host])
+            injector.request(_PAUSE, DRAIN_DEADLINE_S, fault=fault).expect()
+            injector.drain(DRAIN_DEADLINE_S)
+            self._log_tails[host] = self._read_log_tails(host)
         except HostError:
             with contextlib.suppress(HostError):  # the fault's end tries it again
-                self._let_go_on(host, fault)
+                self._resume(host, fault)
             raise
         self._held[host] = (fault, POWER_OFF)
 
-    def _let_go_on(self, host: str, fault: str) -> None:
+    def _resume(self, host: str, fault: str) -> None:
         """The server goes on, and nothing holds its host any more.  Raises HostError."""
-        self._injectors[host].request("undo", LAST_WORDS_S, fault=fault).expect()
+        self._injectors[host].request("undo", DRAIN_DEADLINE_S, fault=fault).expect()
         del self._held[host]
 
-    def _withdraw(self, host: str, fault: str, do: str) -> None:
+    def _withdraw(self, host: str, fault: str, action: str) -> None:
         """If the host runs on as before, its server does, too, and the fault never began.  Raises HostError."""
         assert self._power is not None
-        same = do == FREEZE or boot_id(self._remotes[host]) == self._boots[host]
-        if same and self._power.was_refused(do, host):
+        same = action == FREEZE or boot_id(self._remotes[host]) == self._boot_ids[host]
+        if same and self._power.was_refused(action, host):
             self._injectors[host].offline = False
-            self._let_go_on(host, fault)
+            self._resume(host, fault)
 
-    def _give_back(self, host: str, fault: str) -> dict[str, Any]:
+    def _undo(self, host: str, fault: str) -> dict[str, Any]:
         assert self._power is not None
-        holder, did = self._held.get(host, ("", ""))
+        holder, last_action = self._held.get(host, ("", ""))
         if holder != fault:
             return {"not_in_force": True}
-        if did == _PAUSE:
-            self._let_go_on(host, fault)
+        if last_action == _PAUSE:
+            self._resume(host, fault)
             return {"status": "running"}
         injector = self._injectors[host]
-        if did == FREEZE:
+        if last_action == FREEZE:
             ahead = injector.clock.ahead_ns()
             self._power.do(THAW, host)
             injector.offline = False
-            self._answers(injector)
+            self._await_answer(injector)
             verified = {"status": "running", "lost_ms": round((ahead - injector.clock.ahead_ns()) / 1e6, 3)}
         else:
             self._power.do(POWER_ON, host)
-            self._start_again(host, self._ends.pop(host, ""))  # once: by a second try the server may have written
+            self._reboot(host, self._log_tails.pop(host, ""))  # once: by a second try the server may have written
             now = boot_id(self._remotes[host])
-            if now == self._boots[host]:
+            if now == self._boot_ids[host]:
                 raise HostError(host, "its kernel lives on: it never lost its power")
             verified = {"status": "running", "boot_id": now}
         del self._held[host]
         return verified
 
-    def _answers(self, injector: Injector) -> None:
+    def _await_answer(self, injector: Injector) -> None:
         """Raises DeadlinePassed when the host does not answer in time, HostError when it is lost."""
-        until = time.monotonic() + BACK_S * injector.slowness
+        until = time.monotonic() + THAW_DEADLINE_S * injector.slowness
         while True:
             answer = injector.request("ping", 2.0)
             if answer.ok:

@@ -2,10 +2,10 @@
 
 The order of things:
 
-    schedule read, or drawn for a try   ->  refused if there is no time for it, before anything is made
-    hosts up, looked at, connected      ->  schedule drawn (or taken) and refused if a host cannot do it
+    schedule read, or drawn for a try   ->  refused if there is no time for it, before anything is created
+    hosts up, checked, connected        ->  schedule drawn (or taken) and refused if a host cannot do it
     history begun with the op `run`     ->  injectors up, servers started, a first leader seen
-    calm, storm, act one, act two       ->  the conductor, while the workload writes and reads
+    warm-up, storm, recovery phases     ->  the nemesis, while the workload writes and reads
     final reads, servers stopped        ->  everything that hosts reported counted against what arrived
     history closed with the op `end`    ->  logs and journals fetched, hosts left as they were found
     history checked                     ->  results.json, report.html
@@ -20,7 +20,7 @@ The rules:
 4.  Servers without a common leader break `convergence`, unless their hosts kept them from electing one, at the start or
     when the servers are stopped: then the history says so (`hindered`, in its op `end`), and no promise about time is
     judged.
-5.  A server of whose log nothing is understood is not accused either.  The run is refused before its first fault.
+5.  A server whose log is not understood at all is not accused either.  The run is refused before its first fault.
 6.  A fault that cannot be undone ends the run.  The last line of the outcome says what is still broken.
 """
 
@@ -63,10 +63,10 @@ from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.runs import scheduling
-from onethrone.harness.runs.attach import AttachedFleet, attach
-from onethrone.harness.runs.cluster import Cluster, cluster
-from onethrone.harness.runs.fleet import Fleet
-from onethrone.harness.runs.nemesis_driver import ConductorOnHosts
+from onethrone.harness.runs.attach import AttachedDeployment, attach
+from onethrone.harness.runs.cluster import Cluster, open_cluster
+from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.base import Ensemble, Node, System, events_of
 from onethrone.harness.systems.unreadable_log import UnreadableLog
@@ -89,7 +89,7 @@ class RunOutcome:
     verdict: Verdict
     folder: RunFolder
     failure: str = ""
-    """What kept the harness from carrying the plan out; empty when nothing did."""
+    """What kept the harness from finishing the run; empty when nothing did."""
     interrupted: bool = False
     """It was Ctrl-C, or a signal."""
     hosts_failed: bool = False
@@ -132,59 +132,88 @@ class RunOutcome:
 def execute(
     plan: Plan, results: Path, progress: Progress, *, keep: bool = False, refuse_logs: bool = True
 ) -> RunOutcome:
-    """Carry the plan out and judge what was seen.  `keep`: leave the hosts up, with the run's files on them.
+    """Run the plan on its hosts, and judge the history.
 
-    UsageError: the plan cannot be carried out, which is said before anything is made, or not on these hosts; no folder
-    is left then, nor of a run that was interrupted before its history began.  A harness that fails once it has is no
-    error here: the outcome says so in `failure`, beside the verdict on what there is.  UnreadableLog is raised
-    even then, and the folder stays, with the logs.  Without `refuse_logs` it is a `failure` like any other.
+    Args:
+        results: The folder that holds all runs.
+        keep: Leave the hosts up, with the run's files on them.
+        refuse_logs: Raise UnreadableLog, instead of returning it as a `failure` like any other.
+
+    Returns:
+        The outcome.  Once the history has begun, a failure of the harness is no exception: the outcome has it in
+        `failure`, beside the verdict on what was recorded.
+
+    Raises:
+        UsageError: The plan cannot run, or not on these hosts.  No folder is left.
+        UnreadableLog: Nothing in a server's log was understood.  The folder stays, with the logs.
     """
     progress.hold_clock()
-    given, left_out = scheduling.load_schedule(plan)
-    if left_out:
-        progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
-    if given is None:
-        if not plan.attach.wanted:  # whatever the hosts will be able to do, its times are the same
-            scheduling.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
-    else:
-        generator.check_events(given, events_of(system_of(plan)), plan.nemesis.schedule)
-    failure, interrupted, hosts_failed, refusal = "", False, False, None
-    with _interruptible() as from_now_on:
+    fixed_schedule = _check_schedule(plan, progress)
+    with _interruptible() as release:
         folder = folders.create(results, plan.name)
-        try:
-            log = LogFile(folder.log)
-        except OSError as error:
-            folder.discard()
-            raise _unusable(folder, error) from None
-        run = _HostsRun(plan, folder, progress, keep)
-        with log, folders.named_in_errors(folder.path):
+        run, failure = _Run(plan, folder, progress, keep), None
+        with _open_log(folder), folders.named_in_errors(folder.path):
             try:
-                from_now_on()
-                own = msgspec.structs.replace(plan.nemesis, schedule=plan.nemesis.schedule and folder.schedule.name)
-                save(plan.replace(nemesis=own), folder.plan)  # the folder has a copy of a schedule that was given
-                with screen.view(folder.history, folder.schedule, progress):
-                    run.carry_out(given)
+                release()
+                _save_plan(plan, folder)
+                run.execute(fixed_schedule)
             except (Exception, KeyboardInterrupt) as error:
-                if not _begun(folder):
-                    if not isinstance(error, HarnessError):
-                        folder.discard()
-                    if isinstance(error, OSError):
-                        raise _unusable(folder, error) from None
-                    raise
-                failure, interrupted = _in_words(error, folder), isinstance(error, KeyboardInterrupt)
-                hosts_failed = isinstance(error, HostError)
-                LOG.exception("the run ended before its time")
-                refusal = error if refuse_logs and isinstance(error, UnreadableLog) else None
-                progress.log(f"the run ended before its time: {'a log is not understood' if refusal else failure}")
+                if not _has_history(folder):
+                    _abandon(folder, error)
+                LOG.exception("the run ended early")
+                failure = error
             finally:
                 folder.end()
-            repair = run.repair()
-            if repair:
-                LOG.error("%s", repair)
-            outcome = judge(folder, progress, failure, interrupted=interrupted)
-            if refusal:
-                raise refusal
-            return dataclasses.replace(outcome, hosts_failed=hosts_failed, repair=repair)
+            return _conclude(run, failure, refuse_logs)
+
+
+def _check_schedule(plan: Plan, progress: Progress) -> Schedule | None:
+    """Refuse a schedule that no hosts could run, before any are created.  Returns the one that the plan names."""
+    schedule, left_out = scheduling.load_schedule(plan)
+    if left_out:
+        progress.log(f"left out of the schedule, as only {', '.join(plan.nemesis.kinds)} are asked for: {left_out}")
+    if schedule is not None:
+        generator.check_events(schedule, events_of(system_of(plan)), plan.nemesis.schedule)
+    elif not plan.attach.wanted:  # its times are the same whatever the hosts can do
+        scheduling.draw(plan, system_of(plan), {kind.needs for kind in KINDS.values()})
+    return schedule
+
+
+def _save_plan(plan: Plan, folder: RunFolder) -> None:
+    """If the plan names a schedule, the saved plan names the folder's copy of it."""
+    nemesis = msgspec.structs.replace(plan.nemesis, schedule=plan.nemesis.schedule and folder.schedule.name)
+    save(plan.replace(nemesis=nemesis), folder.plan)
+
+
+def _open_log(folder: RunFolder) -> LogFile:
+    try:
+        return LogFile(folder.log)
+    except OSError as error:
+        _abandon(folder, error)
+
+
+def _abandon(folder: RunFolder, error: BaseException) -> NoReturn:
+    """Give up a run that has no history.  Its folder stays only if the harness failed, for the sake of the log."""
+    if not isinstance(error, HarnessError):
+        folder.discard()
+    if isinstance(error, OSError):
+        full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+        raise HarnessError(_describe_error(error, folder), remedy=MAKE_ROOM if full else "") from None
+    raise error
+
+
+def _conclude(run: _Run, error: BaseException | None, refuse_logs: bool) -> RunOutcome:
+    """Judge a run that has a history.  `error` is what ended it early."""
+    failure = "" if error is None else _describe_error(error, run.folder)
+    refusal = error if refuse_logs and isinstance(error, UnreadableLog) else None
+    if failure:
+        run.progress.log(f"the run ended early: {'a log is not understood' if refusal else failure}")
+    if repair := run.repair():
+        LOG.error("%s", repair)
+    outcome = judge(run.folder, run.progress, failure, interrupted=isinstance(error, KeyboardInterrupt))
+    if refusal:
+        raise refusal
+    return dataclasses.replace(outcome, hosts_failed=isinstance(error, HostError), repair=repair)
 
 
 def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupted: bool = False) -> RunOutcome:
@@ -212,13 +241,13 @@ def judge(folder: RunFolder, progress: Progress, failure: str = "", *, interrupt
     return RunOutcome(verdict, folder, failure, interrupted)
 
 
-def _begun(folder: RunFolder) -> bool:
+def _has_history(folder: RunFolder) -> bool:
     """Whether there is something to judge."""
     return folder.history.exists() and folder.history.stat().st_size > 0
 
 
-def _in_words(error: BaseException, folder: RunFolder) -> str:
-    """Why the run ended before its time."""
+def _describe_error(error: BaseException, folder: RunFolder) -> str:
+    """Why the run ended early."""
     if isinstance(error, OSError):
         return f"{error.filename or folder.path}: cannot be used: {error.strerror or error}"
     if isinstance(error, KeyboardInterrupt):
@@ -226,13 +255,8 @@ def _in_words(error: BaseException, folder: RunFolder) -> str:
     return str(error) if isinstance(error, HarnessError | UsageError) else describe_unexpected(error)
 
 
-def _unusable(folder: RunFolder, error: OSError) -> HarnessError:
-    full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-    return HarnessError(_in_words(error, folder), remedy=MAKE_ROOM if full else "")
-
-
-class _HostsRun:
-    """One run while it is carried out: what its phases hand to each other."""
+class _Run:
+    """Sets a run up on its hosts, and remembers what is still broken there afterwards."""
 
     def __init__(self, plan: Plan, folder: RunFolder, progress: Progress, keep: bool) -> None:
         self.plan = plan
@@ -240,38 +264,54 @@ class _HostsRun:
         self.folder = folder
         self.progress = progress
         self.names = host_names(plan)
-        self.hindered: dict[str, str] = {}
-        """By host, what kept its server from electing anybody."""
-        self.not_undone: list[UndoFailure] = []
         self.still_broken: list[str] = []
 
-    def carry_out(self, given: Schedule | None) -> None:
-        with cluster(self.plan, self.progress, keep=self.keep) as found:
-            directory = f"{self.plan.hosts.directory}/{self.folder.path.parent.name}-{self.folder.path.name}"
-            system, ensemble = self.system(found, directory)
-            hosts = dataclasses.replace(found, capabilities=scheduling.usable_capabilities(found.capabilities, system))
-            schedule, left_out = scheduling.choose(self.plan, system, ensemble, hosts.capabilities, given)
+    def execute(self, fixed_schedule: Schedule | None) -> None:
+        plan, folder, progress = self.plan, self.folder, self.progress
+        with (
+            screen.view(folder.history, folder.schedule, progress),
+            open_cluster(plan, progress, keep=self.keep) as cluster,
+        ):
+            directory = f"{plan.hosts.directory}/{folder.path.parent.name}-{folder.path.name}"
+            system, ensemble = self.create_system(cluster, directory)
+            capabilities = scheduling.usable_capabilities(cluster.capabilities, system)
+            schedule, left_out = scheduling.choose(plan, system, ensemble, capabilities, fixed_schedule)
             if left_out:
-                self.progress.log(f"left out of the schedule, to keep to its limits: {left_out}")
-            schedule.save(self.folder.schedule)
-            record = Recorder(self.folder.history)
-            try:
-                self.folder.begin()
-                self.progress.log(f"this run is kept in {self.folder.path}")
-                begun = record.note("controller", "info", "run", scheduling.run_op_value(self.plan, system, ensemble))
-                run = msgspec.convert(begun.value, RunOp)
-                epoch = system.profile().epoch_word
-                observer = ClusterMonitor(record, self.names, ensemble.observers, self.progress, epoch)
-                self.progress.start_clock()
-                fleet = self.fleet(_used(hosts, schedule), system, directory, run, observer)
-                try:
-                    with fleet:
-                        self.run_schedule(fleet, schedule, system, hosts, record, observer)
-                finally:
-                    unconfirmed = [failure.message for failure in self.not_undone if failure.host in fleet.unhealed]
-                    self.still_broken = [*fleet.still_broken, *unconfirmed]
-            finally:
-                record.close()
+                progress.log(f"left out of the schedule, to stay within its limits: {left_out}")
+            schedule.save(folder.schedule)
+            needed = dataclasses.replace(cluster, capabilities=_needed_capabilities(capabilities, schedule))
+            with contextlib.closing(Recorder(folder.history)) as recorder:
+                self.deploy(needed, system, ensemble, directory, schedule, recorder)
+
+    def deploy(
+        self,
+        cluster: Cluster,
+        system: System,
+        ensemble: Ensemble,
+        directory: str,
+        schedule: Schedule,
+        recorder: Recorder,
+    ) -> None:
+        """Begin the history, and go through the phases with the injectors up."""
+        self.folder.begin()
+        self.progress.log(f"this run is saved in {self.folder.path}")
+        first_op = recorder.note("controller", "info", "run", scheduling.run_op_value(self.plan, system, ensemble))
+        run = msgspec.convert(first_op.value, RunOp)
+        monitor = ClusterMonitor(recorder, self.names, ensemble.observers, self.progress, system.profile().epoch_word)
+        self.progress.start_clock()
+        if isinstance(system, AttachedSystem):
+            deployment: Deployment = AttachedDeployment(self.plan, cluster, system, directory, run, monitor)
+        else:
+            deployment = Deployment(self.plan, cluster, system, directory, run, monitor)
+        phases = _Phases(
+            self.plan, self.folder, self.progress, self.names, cluster, system, recorder, monitor, deployment
+        )
+        try:
+            with deployment:
+                phases.run(schedule)
+        finally:
+            unconfirmed = [failure.message for failure in phases.not_undone if failure.host in deployment.unhealed]
+            self.still_broken = [*deployment.still_broken, *unconfirmed]
 
     def repair(self) -> str:
         """See `RunOutcome.repair`.  Hosts that were made for the run are gone, with whatever was broken on them."""
@@ -284,119 +324,126 @@ class _HostsRun:
         problems = " ".join("; ".join(self.still_broken).split())
         return f"STILL BROKEN: {problems}. Repair that by hand, then run `{shlex.join(heal)}`."
 
-    def system(self, hosts: Cluster, directory: str) -> tuple[System, Ensemble]:
+    def create_system(self, cluster: Cluster, directory: str) -> tuple[System, Ensemble]:
         """The system under test on these hosts, and who takes part."""
         if self.plan.attach.wanted:
             self.progress.log("looking for the servers that run there")
-            return attach(self.plan, hosts, directory)
-        places = {name: Node(name, sid, hosts.addresses[name][0], directory) for sid, name in enumerate(self.names, 1)}
-        ensemble = ensemble_of(self.plan, places)
+            return attach(self.plan, cluster, directory)
+        nodes = {name: Node(name, sid, cluster.addresses[name][0], directory) for sid, name in enumerate(self.names, 1)}
+        ensemble = ensemble_of(self.plan, nodes)
         return system_of(self.plan, ensemble), ensemble
 
-    def fleet(self, hosts: Cluster, system: System, directory: str, run: RunOp, observer: ClusterMonitor) -> Fleet:
-        """The servers of the run."""
-        if isinstance(system, AttachedSystem):
-            return AttachedFleet(self.plan, hosts, system, directory, run, observer)
-        return Fleet(self.plan, hosts, system, directory, run, observer)
 
-    def run_schedule(
+@dataclass
+class _Phases:
+    """The phases of a run whose injectors are up: start the servers, inject the faults, and collect the results."""
+
+    plan: Plan
+    folder: RunFolder
+    progress: Progress
+    names: Sequence[str]
+    cluster: Cluster
+    system: System
+    recorder: Recorder
+    monitor: ClusterMonitor
+    deployment: Deployment
+    hindered: dict[str, str] = dataclasses.field(default_factory=dict)
+    """By host, what kept its server from taking part in an election."""
+    not_undone: list[UndoFailure] = dataclasses.field(default_factory=list)
+
+    def run(
         self,
-        fleet: Fleet,
         schedule: Schedule,
-        system: System,
-        hosts: Cluster,
-        record: Recorder,
-        observer: ClusterMonitor,
     ) -> None:
         """The run proper; every host is healed, and its servers are stopped, when this returns or raises."""
-        workload = self.workload(system, hosts, record)
+        workload = self.create_workload()
         reason = "it was interrupted"
         try:
-            mapped = schedule.needs(storm.DEVICE_MAPPER)
-            if mapped or schedule.needs(storm.MOUNT):
-                fleet.mount_data(self.plan.time.start_s, mapped=mapped)
-            fleet.start_servers(self.plan.time.start_s)
-            self.progress.log("servers are started; waiting for a first leader")
-            prepared_first = system.profile().groups_prepared
-            self.wait_for(
-                ClusterMonitor.running if prepared_first else ClusterMonitor.converged, fleet, system, hosts, observer
-            )
-            if self.prepare(fleet):
-                self.wait_for(ClusterMonitor.converged, fleet, system, hosts, observer)
+            self.start_servers(schedule)
             if workload:
                 workload.start()
             settle_s = self.plan.nemesis.settle_s
-            conductor = ConductorOnHosts(
+            driver = NemesisDriver(
                 schedule,
-                fleet.send_all,
-                hosts.addresses,
-                record,
-                observer,
+                self.deployment.send_all,
+                self.cluster.addresses,
+                self.recorder,
+                self.monitor,
                 self.progress,
-                fleet.arm,
+                self.deployment.arm,
                 settle_s=settle_s,
                 limits=scheduling.limits_of(self.plan),
-                detect_s=system.profile().detect_s,
+                detect_s=self.system.profile().detect_s,
                 rejoin_s=self.plan.time.start_s,
             )
-            self.not_undone = conductor.not_undone
-            conductor.run()
+            self.not_undone = driver.not_undone
+            driver.run()
             errors = [
                 *(failure.message for failure in self.not_undone),
-                *conductor.errors,
-                *fleet.errors,
+                *driver.errors,
+                *self.deployment.intake.errors,
                 *(workload.errors if workload else ()),
             ]
             reason = "; ".join(map(_first_line, errors))
-            if record.failure:
-                raise HarnessError(record.failure)
+            if self.recorder.failure:
+                raise HarnessError(self.recorder.failure)
         except Exception as error:
-            reason = _first_line(_in_words(error, self.folder))
+            reason = _first_line(_describe_error(error, self.folder))
             raise
         finally:
-            self.finish(fleet, workload, system, hosts, record, observer, reason)
+            self.finish(workload, reason)
 
-    def prepare(self, fleet: Fleet) -> bool:
-        """Whether the servers needed anything else, which is there now.  Raises HostError."""
+    def start_servers(self, schedule: Schedule) -> None:
+        """Returns when all servers follow one leader.  Raises HarnessError."""
+        mapped = schedule.needs(storm.DEVICE_MAPPER)
+        if mapped or schedule.needs(storm.MOUNT):
+            self.deployment.mount_data(self.plan.time.start_s, mapped=mapped)
+        self.deployment.start_servers(self.plan.time.start_s)
+        self.progress.log("servers are started; waiting for a first leader")
+        prepared_first = self.system.profile().groups_prepared
+        self.wait_for(ClusterMonitor.all_running if prepared_first else ClusterMonitor.converged)
+        if self.prepare():
+            self.wait_for(ClusterMonitor.converged)
+
+    def prepare(self) -> bool:
+        """Run the system's `prepare` command, if it has one.  Returns whether it has.  Raises HostError."""
         start_s = self.plan.time.start_s
         try:
-            return fleet.prepare(start_s)
+            return self.deployment.prepare(start_s)
         except HostError as error:
             if error.status is None:
                 raise
             why = f"`prepare` did not succeed within {start_s:g} s (exit code {error.status})"
-            said = error.output.rpartition("\n")[2]
-            raise HostError(error.host, f"{why}: {said}" if said else why) from None
+            last_line = error.output.rpartition("\n")[2]
+            raise HostError(error.host, f"{why}: {last_line}" if last_line else why) from None
 
     def wait_for(
         self,
-        what: Callable[[ClusterMonitor, Sequence[str]], bool],
-        fleet: Fleet,
-        system: System,
-        hosts: Cluster,
-        observer: ClusterMonitor,
+        condition: Callable[[ClusterMonitor, Sequence[str]], bool],
     ) -> None:
-        """Raises HarnessError where this is not so of all servers in time, or where all of them have ended."""
-        come = observer.wait(lambda seen: what(seen, self.names) or seen.ended(self.names), self.plan.time.start_s)
-        if not come or observer.ended(self.names):
-            self.without_leader(fleet, system, hosts, observer)
+        """Raises HarnessError if the condition does not hold for all servers in time, or if all of them have exited."""
+        reached = self.monitor.wait(
+            lambda current: condition(current, self.names) or current.all_exited(self.names), self.plan.time.start_s
+        )
+        if not reached or self.monitor.all_exited(self.names):
+            self.fail_without_leader()
 
-    def without_leader(self, fleet: Fleet, system: System, hosts: Cluster, observer: ClusterMonitor) -> NoReturn:
+    def fail_without_leader(self) -> NoReturn:
         """No first leader came: finds out whether the servers can be blamed, and ends the run."""
-        start_s, situation = self.plan.time.start_s, observer.situation(self.names)
+        start_s, situation = self.plan.time.start_s, self.monitor.describe(self.names)
         why = f"not every server follows one leader {start_s:g} s after the start"
         remedy = f"Look at the servers' logs in {self.folder.path}; [time] start_s gives them longer."
-        if observer.ended(self.names):
+        if self.monitor.all_exited(self.names):
             why = "every server ended before there was a leader"
             remedy = f"Look at the servers' logs in {self.folder.path}."
-        unreadable = self.unreadable_logs(fleet, system, observer)
+        unreadable = self.unreadable_logs()
         # The servers hold the ports that are to be tried.
-        fleet.stop_servers(self.plan.time.collect_s)
+        self.deployment.stop_servers(self.plan.time.collect_s)
         self.progress.log("no first leader came; trying once more whether the hosts reach each other")
-        self.hindered = hindrances(hosts, system)
-        for name, stranger in observer.strangers().items():
+        self.hindered = network_problems(self.cluster, self.system)
+        for name, identity in self.monitor.unknown_leaders().items():
             self.hindered[name] = (
-                f"{name} names {stranger!r} as its leader, which is the identity of none of the servers"
+                f"{name} names {identity!r} as its leader, which is the identity of none of the servers"
             )
         if self.hindered:
             first, *others = self.hindered.values()
@@ -407,35 +454,40 @@ class _HostsRun:
             )
         if unreadable:
             self.hindered = {name: f"no state of {name} could be read from what it reports" for name in unreadable}
+            source = self.system.profile().reports_from or "what the plug-in reads"
             raise UnreadableLog(
                 unreadable,
-                remedy=f"No fault was injected. Check {system.profile().reports_from or 'what the plug-in reads'}. "
+                remedy=f"No fault was injected. Check {source}. "
                 f"The logs are in {self.folder.path}. If the servers only need more than {start_s:g} s, raise "
                 "[time] start_s.",
             )
         raise HarnessError(f"{why}: {situation}", remedy=remedy)
 
-    def unreadable_logs(self, fleet: Fleet, system: System, observer: ClusterMonitor) -> dict[str, str]:
+    def unreadable_logs(self) -> dict[str, str]:
         """A sample line by host, of each server whose log has given no state although nothing else went wrong."""
-        profile = system.profile()
-        if profile.complete_reports or fleet.errors or any(observer.ended([name]) for name in self.names):
+        profile = self.system.profile()
+        if (
+            profile.complete_reports
+            or self.deployment.intake.errors
+            or any(self.monitor.all_exited([name]) for name in self.names)
+        ):
             return {}
-        silent = observer.silent(self.names)
-        if profile.groups_prepared and not observer.running(self.names):  # there is no group to report on yet
-            silent = [name for name in silent if not observer.running([name])]
-        return {name: fleet.sample(name) for name in silent}
+        silent = self.monitor.silent(self.names)
+        if profile.groups_prepared and not self.monitor.all_running(self.names):  # there is no group to report on yet
+            silent = [name for name in silent if not self.monitor.all_running([name])]
+        return {name: self.deployment.sample_log_line(name) for name in silent}
 
-    def workload(self, system: System, hosts: Cluster, record: Recorder) -> Workload | None:
+    def create_workload(self) -> Workload | None:
         """The run's clients; None for a system that has none."""
-        clients = system.clients()
+        clients = self.system.clients()
         if clients is None:
             return None
         return Workload(
             self.names,
             clients,
-            lambda host, port: hosts.remotes[host].forward("127.0.0.1", port),
-            record,
-            record.now,
+            lambda host, port: self.cluster.remotes[host].forward("127.0.0.1", port),
+            self.recorder,
+            self.recorder.now,
             workers=self.plan.workload.workers,
             rate_per_s=self.plan.workload.rate_per_s,
             deadline_s=self.plan.workload.deadline_s or 2.0,
@@ -444,42 +496,39 @@ class _HostsRun:
 
     def finish(
         self,
-        fleet: Fleet,
         workload: Workload | None,
-        system: System,
-        hosts: Cluster,
-        record: Recorder,
-        observer: ClusterMonitor,
         reason: str,
     ) -> None:
         """Final reads, a graceful end of the servers, and the count of what they reported; then everything fetched."""
         deadline = time.monotonic() + self.plan.time.collect_s
         if workload:
-            self.read_back(workload, reason)
-        self.progress.log(f"{plural(observer.epochs, observer.epoch_word)} had an established leader")
-        fleet.stop_servers(max(5.0, deadline - time.monotonic()))
-        streams = fleet.drain(max(5.0, deadline - time.monotonic()))
-        reason = reason or "; ".join(map(_first_line, fleet.errors))
+            self.final_reads(workload, reason)
+        self.progress.log(f"{plural(self.monitor.epochs, self.monitor.epoch_word)} had an established leader")
+        self.deployment.stop_servers(max(5.0, deadline - time.monotonic()))
+        streams = self.deployment.intake.drain(max(5.0, deadline - time.monotonic()))
+        reason = reason or "; ".join(map(_first_line, self.deployment.intake.errors))
         if not reason:  # where a host was lost, nothing is judged that rests on its silence
             self.progress.log("trying once more whether the hosts reach each other")
-            self.hindered = hindrances(hosts, system)
+            self.hindered = network_problems(self.cluster, self.system)
             for why in self.hindered.values():
                 self.progress.log(why)
-        own: dict[str, Path] = {}
+        host_folders: dict[str, Path] = {}
         try:
-            own = {name: self.folder.host(name) for name in self.names}
+            host_folders = {name: self.folder.host(name) for name in self.names}
         except OSError as error:
-            self.progress.log(f"logs and journals are not fetched: {_in_words(error, self.folder)}")
+            self.progress.log(f"logs and journals are not fetched: {_describe_error(error, self.folder)}")
         else:
-            fleet.inspect(own, max(5.0, deadline - time.monotonic()))
+            self.deployment.inspect(host_folders, max(5.0, deadline - time.monotonic()))
         # Before logs are fetched, which may fill the disk.
-        ended = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
-        ended |= {"hindered": self.hindered} if self.hindered else {}
-        record.note("controller", "info", "end", ended)
-        for problem in fleet.collect(own, max(5.0, deadline - time.monotonic())) if own else ():
+        value = {"complete": not reason, "streams": streams} | ({"reason": reason} if reason else {})
+        value |= {"hindered": self.hindered} if self.hindered else {}
+        self.recorder.note("controller", "info", "end", value)
+        for problem in (
+            self.deployment.collect(host_folders, max(5.0, deadline - time.monotonic())) if host_folders else ()
+        ):
             self.progress.log(problem)
 
-    def read_back(self, workload: Workload, reason: str) -> None:
+    def final_reads(self, workload: Workload, reason: str) -> None:
         """The end of the clients: final reads, unless the run failed."""
         workload.stop(10.0)
         if not reason:
@@ -491,32 +540,31 @@ class _HostsRun:
         self.progress.log(f"writes: {counts or 'none'}")
 
 
-def hindrances(hosts: Cluster, system: System) -> dict[str, str]:
-    """By host, why its server cannot be blamed that no first leader came: something of its host kept it from electing.
+def network_problems(cluster: Cluster, system: System) -> dict[str, str]:
+    """By host, why its server cannot be blamed for a missing leader: its host's network kept it from electing one.
 
-    The servers are stopped.  Time on its processors, which an election needs too, is none of these: that a host was
-    starved is in the history already (`checker.excuses`).
+    The servers are stopped.  A lack of CPU time is not listed here: the history already says that a host was
+    starved (`checker.excuses`).
     """
-    found = reachability.recheck(hosts.remotes, hosts.addresses, system.profile().ports, hosts.privilege)
-    why: dict[str, list[str]] = {}
-    for problem in found.problems:
-        why.setdefault(problem.host, []).append(problem.what)
-    return {host: "; ".join(sentences) for host, sentences in why.items()}
+    reachable = reachability.recheck(cluster.remotes, cluster.addresses, system.profile().ports, cluster.privilege)
+    by_host: dict[str, list[str]] = {}
+    for problem in reachable.problems:
+        by_host.setdefault(problem.host, []).append(problem.what)
+    return {host: "; ".join(sentences) for host, sentences in by_host.items()}
 
 
-def _used(hosts: Cluster, schedule: Schedule) -> Cluster:
-    """The hosts, less the capabilities that this schedule has no use for: a server need not be prepared for them."""
+def _needed_capabilities(capabilities: scheduling.Capabilities, schedule: Schedule) -> dict[str, dict[str, str]]:
+    """The hosts' capabilities, less those that this schedule does not use: no server has to be set up for them."""
     needed = {KINDS[fault.kind].needs for fault in schedule.faults}
     unused = "no fault of this run needs it"
-    capabilities = {
-        name: {capability: why or ("" if capability in needed else unused) for capability, why in able.items()}
-        for name, able in hosts.capabilities.items()
+    return {
+        host: {capability: reason or ("" if capability in needed else unused) for capability, reason in own.items()}
+        for host, own in capabilities.items()
     }
-    return dataclasses.replace(hosts, capabilities=capabilities)
 
 
 def _first_line(error: str) -> str:
-    """The sentence; what follows it (command, output, remedy) was said when it happened, and is in the log."""
+    """The sentence; what follows it (command, output, remedy) was logged when it happened, and is in the log."""
     return error.partition("\n")[0]
 
 
@@ -526,28 +574,28 @@ def _interruptible() -> Iterator[Callable[[], None]]:
 
     Call what is yielded once a folder that was made would be discarded: a signal that came earlier is raised there.
     """
-    heard = 0
+    received = 0
     held, ended = True, False
 
     def end() -> NoReturn:
         nonlocal ended
         ended = True
-        raise KeyboardInterrupt(f"interrupted by {signal.Signals(heard).name}")
+        raise KeyboardInterrupt(f"interrupted by {signal.Signals(received).name}")
 
     def interrupt(number: int, _: FrameType | None) -> None:
-        nonlocal heard
+        nonlocal received
         if ended:
             os.write(2, b"onethrone: already ending; please wait\n")
             return
-        heard = heard or number
+        received = received or number
         if not held:
             end()
 
-    def from_now_on() -> None:
+    def release() -> None:
         nonlocal held
         held = False
-        if heard:
+        if received:
             end()
 
     with signals.handled(signals.TERMINATING, interrupt):
-        yield from_now_on
+        yield release

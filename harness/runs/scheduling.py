@@ -28,7 +28,7 @@ Capabilities = Mapping[str, Mapping[str, str]]
 
 
 class FilteredSchedule(NamedTuple):
-    """A schedule, and what had to be left out of it, in words."""
+    """A schedule, and what had to be left out of it, as text."""
 
     schedule: Schedule
     left_out: str = ""
@@ -40,7 +40,7 @@ def limits_of(plan: Plan) -> Limits:
 
 
 def load_schedule(plan: Plan) -> tuple[Schedule | None, str]:
-    """The plan's schedule, if it names one, less the kinds of fault that it leaves out, and these faults in words.
+    """The plan's schedule, if it names one, less the kinds of fault that it leaves out, and a list of these.
 
     Raises UsageError, also where it cannot keep to the plan's limits.
     """
@@ -76,60 +76,64 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
     Some capabilities are the system's as well: its leader can be asked to step down, its data is in a folder of its
     own.
     """
-    life, name_of = system.lifecycle(), system.profile().name
+    lifecycle, system_name = system.lifecycle(), system.profile().name
     capabilities = {}
-    for name, able in of_hosts.items():
-        cannot = system.unsupported_faults(name)
-        needed = {kind.needs for of_kind, kind in KINDS.items() if of_kind not in cannot}
-        reasons = {KINDS[kind].needs: why for kind, why in cannot.items() if kind in KINDS}
+    for name, of_host in of_hosts.items():
+        unsupported = system.unsupported_faults(name)
+        needed = {kind.needs for kind_name, kind in KINDS.items() if kind_name not in unsupported}
+        reasons = {KINDS[kind].needs: why for kind, why in unsupported.items() if kind in KINDS}
         refused = {needs: why for needs, why in reasons.items() if needs and needs not in needed}
         own = {}
-        if not (isinstance(life, SupportsDataDir) and life.data_dir(name)):
-            own[storm.MOUNT] = own[storm.DEVICE_MAPPER] = f"{name_of} does not say where its data is"
-        asking = isinstance(life, SupportsStepDown) and life.step_down(name)
-        own[storm.STEP_DOWN] = "" if asking else f"{name_of} has no way to ask its leader to step down"
-        capabilities[name] = {**able, **own, **refused}
+        if not (isinstance(lifecycle, SupportsDataDir) and lifecycle.data_dir(name)):
+            own[storm.MOUNT] = own[storm.DEVICE_MAPPER] = f"{system_name} does not say where its data is"
+        can_step_down = isinstance(lifecycle, SupportsStepDown) and lifecycle.step_down(name)
+        own[storm.STEP_DOWN] = "" if can_step_down else f"{system_name} has no way to ask its leader to step down"
+        capabilities[name] = {**of_host, **own, **refused}
     return capabilities
 
 
 def choose(
-    plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities, given: Schedule | None
+    plan: Plan, system: System, ensemble: Ensemble, capabilities: Capabilities, fixed_schedule: Schedule | None
 ) -> FilteredSchedule:
     """The schedule that is given, or one drawn from the seed.  Raises UsageError if a host cannot do a fault of it."""
-    able = {
+    common = {
         capability
         for capability in next(iter(capabilities.values()))
-        if not any(found.get(capability, "unknown") for found in capabilities.values())
+        if not any(of_host.get(capability, "unknown") for of_host in capabilities.values())
     }
-    if given is None:
-        _refuse_asked(plan, capabilities)
-    schedule, left_out = draw(plan, system, able, ensemble) if given is None else FilteredSchedule(given)
+    if fixed_schedule is None:
+        _refuse_impossible_kinds(plan, capabilities)
+    schedule, left_out = (
+        draw(plan, system, common, ensemble) if fixed_schedule is None else FilteredSchedule(fixed_schedule)
+    )
     kinds = {fault.kind for fault in schedule.faults}
-    senseless = {
+    inapplicable = {
         kind: why for name in capabilities for kind, why in system.unsupported_faults(name).items() if kind in kinds
     }
-    refusals = [f"{kind}: {why}" for kind, why in senseless.items()] or schedule.refusals(capabilities)
+    refusals = [f"{kind}: {why}" for kind, why in inapplicable.items()] or schedule.refusals(capabilities)
     if refusals:
-        left = [kind for kind in _kinds_of(schedule) if kind not in senseless and _possible(kind, capabilities)]
-        remedy = f"Leave these kinds out: --kinds {','.join(left)}" if left else "These hosts can do none of it."
+        remaining = [kind for kind in _kinds_of(schedule) if kind not in inapplicable and _possible(kind, capabilities)]
+        remedy = (
+            f"Leave these kinds out: --kinds {','.join(remaining)}" if remaining else "These hosts can do none of it."
+        )
         raise UsageError("\n".join(f"schedule: {refusal}" for refusal in refusals), remedy=remedy)
     return FilteredSchedule(schedule, left_out)
 
 
-def _refuse_asked(plan: Plan, capabilities: Capabilities) -> None:
+def _refuse_impossible_kinds(plan: Plan, capabilities: Capabilities) -> None:
     """Raises UsageError for kinds that are asked for and that a host cannot do, with its reason."""
     lacking = {kind: KINDS[kind].needs for kind in plan.nemesis.kinds if KINDS[kind].needs}
     why = [
-        f"{name} cannot do {kind}: {able.get(needs, f'nothing is known of {needs}')}"
+        f"{name} cannot do {kind}: {of_host.get(needs, f'nothing is known of {needs}')}"
         for kind, needs in lacking.items()
-        for name, able in capabilities.items()
-        if able.get(needs, "unknown")
+        for name, of_host in capabilities.items()
+        if of_host.get(needs, "unknown")
     ]
     if why:
         raise UsageError("\n".join(why), remedy="Leave these kinds out of --kinds.")
 
 
-def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
+def draw(plan: Plan, system: System, capabilities: set[str], ensemble: Ensemble | None = None) -> FilteredSchedule:
     """A schedule from the plan's seed, of faults that hosts with these capabilities can do.  Raises UsageError."""
     profile = system.profile()
     try:
@@ -137,7 +141,7 @@ def draw(plan: Plan, system: System, able: set[str], ensemble: Ensemble | None =
             run_op_value(plan, system, ensemble or ensemble_of(plan)),
             time_limit_s(plan, system),
             profile.detect_s,
-            capabilities=able,
+            capabilities=capabilities,
             kinds=plan.nemesis.kinds,
             cannot={kind for name in host_names(plan) for kind in system.unsupported_faults(name)},
             boot_s=profile.boot_s,
@@ -184,4 +188,4 @@ def _kinds_of(schedule: Schedule) -> list[str]:
 
 def _possible(kind: str, capabilities: Capabilities) -> bool:
     needs = KINDS[kind].needs
-    return not needs or not any(able.get(needs, "unknown") for able in capabilities.values())
+    return not needs or not any(of_host.get(needs, "unknown") for of_host in capabilities.values())

@@ -1,6 +1,6 @@
-"""The second witness: asks servers for their status while their logs might be accusing them wrongly.
+"""Polls the status of servers whose logs alone might get them accused: the checkers' second witness.
 
-A log can fall silent, or say something in words that its reader does not know.  The server's last report then stands,
+A log can fall silent, or use words that its parser does not know.  The server's last report then stands,
 and the checkers would blame the server for it.  So each answer goes into the history as an op `status`, and the
 checkers compare the two.
 
@@ -28,7 +28,7 @@ from onethrone.harness.systems.base import StateReport, SupportsStatus, System, 
 from onethrone.harness.workloads.base import SocketLike
 from onethrone.harness.workloads.connections import disconnect
 
-LOG = logging.getLogger("onethrone.witness")
+LOG = logging.getLogger(__name__)
 
 PERIOD_S = 1.0
 """Seconds between two requests to one server."""
@@ -42,34 +42,34 @@ Reports = Mapping[str | None, Mapping[str, Any] | None]
 
 
 class StatusPoller:
-    """Asks each server from a thread of its own, between `start` and `stop`."""
+    """Polls each server from a thread of its own, between `start` and `stop`."""
 
     def __init__(
         self,
         system: System,
         addresses: Mapping[str, Sequence[str]],
-        sid_of: Mapping[str, int],
+        sid_by_identity: Mapping[str, int],
         forward: Forward,
-        observer: ClusterMonitor,
+        monitor: ClusterMonitor,
     ) -> None:
-        """`addresses` are each host's own, and `sid_of` gives the sid of each identity."""
+        """`addresses` are each host's own, and `sid_by_identity` gives the sid of each identity."""
         self._system = system
         self._addresses = addresses
-        self._sid_of = sid_of
+        self._sid_by_identity = sid_by_identity
         self._forward = forward
-        self._observer = observer
+        self._monitor = monitor
         self._stopped = threading.Event()
         self._threads: list[threading.Thread] = []
 
     def start(self) -> None:
-        """Begin to ask, if the system has a status."""
+        """Start polling, if the system has a status."""
         for host in self._addresses if isinstance(self._system, SupportsStatus) else ():
-            thread = threading.Thread(target=self._watch, args=(host,), name=f"witness {host}", daemon=True)
+            thread = threading.Thread(target=self._watch, args=(host,), name=f"status {host}", daemon=True)
             thread.start()
             self._threads.append(thread)
 
     def stop(self) -> None:
-        """Ask no more.  Waits for the requests that are under way, which have their deadlines."""
+        """Stop polling.  Waits for the requests that are under way, which have their deadlines."""
         self._stopped.set()
         until = time.monotonic() + 4 * DEADLINE_S
         for thread in self._threads:
@@ -79,19 +79,19 @@ class StatusPoller:
         before: Reports = {}
         last_problem = ""
         while not self._stopped.wait(PERIOD_S):
-            now = self._observer.doubtful(host)
+            now = self._monitor.reports_to_confirm(host)
             stale = {group: report for group, report in now.items() if before.get(group) is report}
-            before = self._observer.reports(host)
+            before = self._monitor.reports(host)
             if not stale:
                 continue
             try:
-                self._ask(host, stale)
+                self._poll(host, stale)
             except Exception as error:  # noqa: BLE001 - a plug-in's code, against a server that may be down or paused
                 if str(error) != last_problem:
                     last_problem = str(error)
                     LOG.info("%s: no status: %s", host, error or type(error).__name__)
 
-    def _ask(self, host: str, stale: Reports) -> None:
+    def _poll(self, host: str, stale: Reports) -> None:
         sent_ns = time.monotonic_ns()
         with ExitStack() as connections:
 
@@ -103,7 +103,7 @@ class StatusPoller:
             answers = list(status_of(self._system, host, connect, DEADLINE_S))
             error_ns = (time.monotonic_ns() - sent_ns + 1) // 2
         for value in self._values(answers, stale):
-            self._observer.report(host, "status", value, controller_ns=sent_ns + error_ns, error_ns=error_ns)
+            self._monitor.report(host, "status", value, controller_ns=sent_ns + error_ns, error_ns=error_ns)
 
     def _connect(self, host: str, port: int) -> SocketLike:
         """A server listens on its host's loopback, or only at one of the host's addresses."""
@@ -120,7 +120,7 @@ class StatusPoller:
         for answer in answers:
             if answer.group not in stale or (answer.role == "LOOKING" and _joining(stale[answer.group])):
                 continue
-            leader = None if answer.leader is None else self._sid_of.get(answer.leader)
+            leader = None if answer.leader is None else self._sid_by_identity.get(answer.leader)
             value = {"role": answer.role, "leader": leader, "epoch": answer.epoch, "group": answer.group}
             yield {name: field for name, field in value.items() if field is not None}
 

@@ -143,7 +143,7 @@ class AttachedSystem:
 
 # Servers that run already: what their hosts show of them, and what a system can tell from that.
 #
-# The model.  A plan with the table `[attach]` says how a server is found on its host.  `harness.runs.discovery` finds it,
+# The model.  A plan with the table `[attach]` says how a server is found on its host.  `harness.runs.attach` finds it,
 # as a `RunningServer`.  A system that is `SupportsAttach` reads the rest (who takes part, at which addresses, with which
 # limits) from the servers' own configuration, and nothing of theirs is ever written.
 

@@ -227,7 +227,7 @@ def _stopping() -> Iterator[None]:
 
     with contextlib.ExitStack() as stack:
         for owner, name, replacement in (
-            (onethrone.harness.runs.run._HostsRun, "carry_out", started),
+            (onethrone.harness.runs.run._Run, "execute", started),
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
             (onethrone.harness.serve.catalogue, "LOOK_AGAIN_S", 0),  # or pages show the files of an earlier case
             (onethrone.harness.serve.watching, "FOLLOWED_MAX", 0),

@@ -344,7 +344,7 @@ def test_init_writes_a_plan_once(tmp_path: Path, capsys: pytest.CaptureFixture[s
         (("--for", "8x"), "give a length of time, as in 90s, 10m, 8h or 1d"),
         (("{tmp}/night.toml", "--results", "{tmp}/results", "--for", ""), "--for '': give a length of time"),
         (("--resume", "{tmp}/begun", "--for", ""), "--for '': give a length of time"),
-        (("{tmp}/night.toml", "--results", "{tmp}/night.toml/x"), "no run can be kept there"),
+        (("{tmp}/night.toml", "--results", "{tmp}/night.toml/x"), "no run can be saved there"),
         (("--resume", "{tmp}/changed"), "campaign.jsonl:2"),
     ],
 )

@@ -61,7 +61,7 @@ def test_what_is_known_to_be_wrong_is_refused_before_anything_is_made(
     said = capsys.readouterr().err
     assert ended.value.code == 254
     assert says in said
-    assert "is kept in" not in said
+    assert "is saved in" not in said
     assert not (tmp_path / "results").exists()
 
 

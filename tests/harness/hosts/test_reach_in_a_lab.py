@@ -20,7 +20,7 @@ from onethrone.harness.hosts.reachability import Reachability
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.plan.schema import Plan, system_of
-from onethrone.harness.runs.cluster import Cluster, cluster
+from onethrone.harness.runs.cluster import Cluster, open_cluster
 from onethrone.harness.systems.base import ServerPort
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from tests.support import sudoers
@@ -75,7 +75,7 @@ def plan_of(config: Path, **hosts: object) -> Plan:
 
 
 def cluster_of(plan: Plan) -> Cluster:
-    with cluster(plan, Progress(quiet=True)) as found:
+    with open_cluster(plan, Progress(quiet=True)) as found:
         return found
 
 

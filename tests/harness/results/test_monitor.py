@@ -17,7 +17,7 @@ from onethrone.harness.results.recorder import Recorder
     ("reports", "says"),
     [
         ([], "n1 was never started"),
-        ([("started", {"pid": 1})], "n1 has said nothing"),
+        ([("started", {"pid": 1})], "n1 has reported nothing"),
         ([("started", {}), ("state", {"role": "LOOKING", "phase": "election"})], "n1 is LOOKING"),
         ([("started", {}), ("state", {"role": "FOLLOWING", "phase": "discovery"})], "n1 is in discovery"),
         (
@@ -37,10 +37,10 @@ def test_what_a_server_is_by_its_last_report_is_told_in_words(
     reports: list[tuple[str, dict[str, Any]]], says: str, tmp_path: Path
 ) -> None:
     record = Recorder(tmp_path / "history.jsonl")
-    observer = ClusterMonitor(record, ["n1"], [], Progress(quiet=True))
+    monitor = ClusterMonitor(record, ["n1"], [], Progress(quiet=True))
     for f, value in reports:
-        observer.report("n1", f, value, controller_ns=0, host_time=0, error_ns=0)
-    assert observer.situation(["n1"]) == says
+        monitor.report("n1", f, value, controller_ns=0, host_time=0, error_ns=0)
+    assert monitor.describe(["n1"]) == says
     record.close()
 
 
@@ -59,11 +59,11 @@ def test_a_follower_follows_whom_it_may_as_far_as_it_says(
     follower: dict[str, Any], converged: bool, tmp_path: Path
 ) -> None:
     record = Recorder(tmp_path / "history.jsonl")
-    observer = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
+    monitor = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
     leader = {"role": "LEADING", "leader": 1, "epoch": 4, "established": True}
     for host, state in (("n1", leader), ("n2", follower)):
-        observer.report(host, "state", state, controller_ns=0)
-    assert observer.converged(["n1", "n2"]) is converged
+        monitor.report(host, "state", state, controller_ns=0)
+    assert monitor.converged(["n1", "n2"]) is converged
     record.close()
 
 
@@ -71,35 +71,35 @@ def test_of_servers_that_lead_as_many_groups_the_one_that_leads_the_newest_is_th
     """So a fault on the leader hits that of the clients' group, and not that of the group of all servers."""
     record = Recorder(tmp_path / "history.jsonl")
     hosts = ["n1", "n2", "n3"]
-    observer = ClusterMonitor(record, hosts, [], Progress(quiet=True))
+    monitor = ClusterMonitor(record, hosts, [], Progress(quiet=True))
     for group, leader in (("all", "n3"), ("clients", "n1")):
-        observer.group(group, hosts)
-        observer.report(leader, "started", {}, controller_ns=record.origin_ns)
+        monitor.add_group(group, hosts)
+        monitor.report(leader, "started", {}, controller_ns=record.origin_ns)
     for group, leader in (("clients", "n1"), ("all", "n3")):
         state = {"role": "LEADING", "epoch": 1, "established": True, "group": group}
-        observer.report(leader, "state", state, controller_ns=record.origin_ns)
-    assert observer.view().leader == "n1"
+        monitor.report(leader, "state", state, controller_ns=record.origin_ns)
+    assert monitor.view().leader == "n1"
     record.close()
 
 
 def test_a_group_of_which_a_member_has_said_nothing_is_named(tmp_path: Path) -> None:
     record = Recorder(tmp_path / "history.jsonl")
-    observer = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
-    observer.report("n1", "started", {}, controller_ns=record.origin_ns)
+    monitor = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
+    monitor.report("n1", "started", {}, controller_ns=record.origin_ns)
     for group, members in (("q1", ["n2"]), ("q2", ["n1", "n2"]), ("q3", ["n1", "n2"])):
-        observer.group(group, members)
-    observer.report("n1", "state", {"role": "LEADING", "group": "q3"}, controller_ns=record.origin_ns)
-    assert observer.situation(["n1"]) == "n1 has said nothing of 1 group (the first is q2)"
+        monitor.add_group(group, members)
+    monitor.report("n1", "state", {"role": "LEADING", "group": "q3"}, controller_ns=record.origin_ns)
+    assert monitor.describe(["n1"]) == "n1 has reported nothing on 1 group (the first is q2)"
     record.close()
 
 
 def test_what_a_host_reports_after_the_end_is_left_out(tmp_path: Path) -> None:
     """An op after `end` would make the history malformed: a starved host may recover as late as that."""
     record = Recorder(tmp_path / "history.jsonl")
-    observer = ClusterMonitor(record, ["n1"], [], Progress(quiet=True))
-    observer.report("n1", "starved", {}, controller_ns=record.origin_ns)
+    monitor = ClusterMonitor(record, ["n1"], [], Progress(quiet=True))
+    monitor.report("n1", "starved", {}, controller_ns=record.origin_ns)
     record.note("controller", "info", "end", {})
-    observer.report("n1", "recovered", {}, controller_ns=record.origin_ns)
+    monitor.report("n1", "recovered", {}, controller_ns=record.origin_ns)
     record.close()
     assert [op.f for op in read(record.path)] == ["starved", "end"]
 
@@ -107,10 +107,10 @@ def test_what_a_host_reports_after_the_end_is_left_out(tmp_path: Path) -> None:
 def test_servers_have_ended_when_none_runs_any_more(tmp_path: Path) -> None:
     """Then nobody waits for their first leader."""
     record = Recorder(tmp_path / "history.jsonl")
-    observer = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
+    monitor = ClusterMonitor(record, ["n1", "n2"], [], Progress(quiet=True))
     found = []
     for host, f in (("n1", "started"), ("n1", "stopped"), ("n2", "stopped"), ("n1", "started"), ("n2", "started")):
-        observer.report(host, f, {}, controller_ns=0, host_time=0, error_ns=0)
-        found.append((observer.ended(["n1", "n2"]), observer.running(["n1", "n2"])))
+        monitor.report(host, f, {}, controller_ns=0, host_time=0, error_ns=0)
+        found.append((monitor.all_exited(["n1", "n2"]), monitor.all_running(["n1", "n2"])))
     assert found == [(False, False), (False, False), (True, False), (False, False), (False, True)]
     record.close()

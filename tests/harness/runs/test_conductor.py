@@ -16,7 +16,7 @@ from onethrone.harness.common.progress import Progress
 from onethrone.harness.hosts.injector_client import Answer
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
-from onethrone.harness.runs.nemesis_driver import ConductorOnHosts
+from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.nemesis.faults import Fault, Request, When
 from onethrone.nemesis.limits import Limits
 from onethrone.nemesis.schedule import Schedule
@@ -48,7 +48,7 @@ def conducted(path: Path, send_all: SendAll, *faults: Fault) -> tuple[list[Op], 
     )
     record, progress = Recorder(path), Progress(quiet=True)
     observer = ClusterMonitor(record, HOSTS, (), progress)
-    conductor = ConductorOnHosts(schedule, send_all, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress)
+    conductor = NemesisDriver(schedule, send_all, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress)
     conductor.run()
     record.close()
     return [op for op in read(path) if op.process == "nemesis"], conductor.errors
@@ -121,7 +121,7 @@ def test_with_settle_s_a_fault_waits_until_every_server_follows_one_leader(tmp_p
     began = time.monotonic_ns() - record.origin_ns
     settled.start()
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
-    ConductorOnHosts(schedule, lambda o, _: yes(o), addresses, record, observer, progress, settle_s=10).run()
+    NemesisDriver(schedule, lambda o, _: yes(o), addresses, record, observer, progress, settle_s=10).run()
     settled.join()
     record.close()
     first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
@@ -138,7 +138,7 @@ def test_the_observer_knows_while_a_fault_is_in_force(tmp_path: Path) -> None:
         seen.append(observer.faults_in_force)
         return yes(orders)
 
-    ConductorOnHosts(schedule, look, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress).run()
+    NemesisDriver(schedule, look, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress).run()
     record.close()
     assert (seen, observer.faults_in_force) == ([True, True], False)
 
@@ -160,7 +160,7 @@ def test_the_cut_of_act_one_waits_for_a_leader_to_hit(tmp_path: Path) -> None:
 
     election = threading.Timer(0.2, elect)
     election.start()
-    ConductorOnHosts(schedule, end_the_run, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress).run()
+    NemesisDriver(schedule, end_the_run, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress).run()
     election.join()
     record.close()
     first = next(op for op in read(tmp_path / "history.jsonl") if op.process == "nemesis")
@@ -182,9 +182,7 @@ def test_when_the_history_can_no_longer_be_written_nothing_more_is_sent(tmp_path
         return yes(orders)
 
     observer = ClusterMonitor(record, HOSTS, (), progress)
-    conductor = ConductorOnHosts(
-        schedule, disk_is_full, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress
-    )
+    conductor = NemesisDriver(schedule, disk_is_full, dict.fromkeys(HOSTS, ("127.0.0.1",)), record, observer, progress)
     conductor.run()
     record.close()
     assert sent == ["clock"]
@@ -219,7 +217,7 @@ def test_a_run_that_ends_early_waits_for_no_event_and_for_no_fault_that_one_bega
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
     ender = threading.Thread(target=end)
     ender.start()
-    ConductorOnHosts(schedule, send_all, addresses, record, observer, progress, arm).run()
+    NemesisDriver(schedule, send_all, addresses, record, observer, progress, arm).run()
     ender.join()
     record.close()
     ops = [op for op in read(record.path) if op.process == "nemesis"]
@@ -257,7 +255,7 @@ class Servers:
     def conduct(self, *faults: Fault, rejoin_s: float = DEADLINE_S, detect_s: float = 0.0) -> list[Op]:
         schedule = Schedule(1, 3, 0.1, 0.0, 0.1, 0.1, faults)
         addresses, progress = dict.fromkeys(HOSTS, ("127.0.0.1",)), Progress(quiet=True)
-        ConductorOnHosts(
+        NemesisDriver(
             schedule, self.send_all, addresses, self.record, self.observer, progress,
             limits=Limits(max_down=1), detect_s=detect_s, rejoin_s=rejoin_s,
         ).run()  # fmt: skip
@@ -311,7 +309,7 @@ def test_a_fault_that_cannot_be_undone_disarms_the_hosts_and_ends_the_schedule(t
         return dict.fromkeys(orders, Answer(ok=False, error="no"))
 
     addresses = dict.fromkeys(HOSTS, ("127.0.0.1",))
-    conductor = ConductorOnHosts(
+    conductor = NemesisDriver(
         schedule, send_all, addresses, record, ClusterMonitor(record, HOSTS, (), progress), progress, arm
     )
     conductor.run()

@@ -15,7 +15,7 @@ from onethrone.harness.cli.onethrone import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs import consent
-from onethrone.harness.runs.cluster import cluster
+from onethrone.harness.runs.cluster import open_cluster
 from onethrone.nemesis import schedule as schedules
 
 THEIRS = HostsPlan(names=("n1", "n2", "n3"))
@@ -33,7 +33,7 @@ def test_hosts_that_nobody_allowed_are_named_with_both_ways_to_allow_them() -> N
 def test_nobody_gets_hosts_for_a_run_without_consent() -> None:
     with (
         pytest.raises(UsageError, match="which Onethrone did not make"),
-        cluster(Plan(hosts=THEIRS), Progress(quiet=True)),
+        open_cluster(Plan(hosts=THEIRS), Progress(quiet=True)),
     ):
         pass
 

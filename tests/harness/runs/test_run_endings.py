@@ -89,7 +89,7 @@ ENDINGS = {
 def forge(monkeypatch: pytest.MonkeyPatch, changes: list[Change] | None, error: BaseException | None = None) -> None:
     """Let every run write a good history with these changes (None: no history), and then raise the error."""
 
-    def carry_out(run: runs._HostsRun, _: object) -> None:
+    def execute_run(run: runs._Run, _: object) -> None:
         if changes is not None:
             story = good()
             for change in changes:
@@ -99,7 +99,7 @@ def forge(monkeypatch: pytest.MonkeyPatch, changes: list[Change] | None, error: 
         if error:
             raise error
 
-    monkeypatch.setattr(runs._HostsRun, "carry_out", carry_out)
+    monkeypatch.setattr(runs._Run, "execute", execute_run)
 
 
 @pytest.mark.parametrize("name", ENDINGS)

@@ -253,7 +253,7 @@ def test_without_room_one_seed_fails_with_a_reason_and_a_campaign_still_tells_wh
         (["--seed", "1", "--schedule", "nowhere.json"], "there is no schedule"),
         (["--seeds", "0:2", "--scheduler", "nonsense"], "--scheduler nonsense"),
         (["--seed", "1", "--name", "../up"], "name '../up'"),
-        (["--seed", "1", "--results", "/dev/null"], "no run can be kept there"),
+        (["--seed", "1", "--results", "/dev/null"], "no run can be saved there"),
     ],
 )
 def test_bad_input_is_refused_with_what_is_wrong(
@@ -337,7 +337,7 @@ def test_where_no_run_can_be_kept_no_campaign_begins(tmp_path: Path, capsys: pyt
     file.touch()
     for results in (file, file / "below"):
         assert simulate("--seeds", "0:1", "--jobs", 1, "--results", results) == 254
-        assert "no run can be kept there" in capsys.readouterr().err
+        assert "no run can be saved there" in capsys.readouterr().err
 
 
 # ---- a run that is given ---------------------------------------------------------------------------------------------

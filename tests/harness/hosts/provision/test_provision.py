@@ -22,7 +22,7 @@ from onethrone.harness.hosts.provision.base import HOSTS_MAX, HostSpec
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.harness.plan.hosts import HostsPlan, host_spec, names_of, on_hosts
 from onethrone.harness.plan.schema import Plan
-from onethrone.harness.runs.cluster import cluster
+from onethrone.harness.runs.cluster import open_cluster
 from tests.support.paths import ROOT
 
 DEADLINE_S = 120
@@ -209,7 +209,7 @@ def test_hosts_check_looks_at_hosts_of_an_unknown_kind(toy: Path) -> None:
 
 def test_a_run_connects_to_hosts_of_an_unknown_kind_at_the_addresses_that_it_gives(toy: Path) -> None:
     plan = Plan(hosts=on_hosts(HostsPlan(), registry.parse("toy:3")))
-    with cluster(plan, Progress(quiet=True)) as hosts:
+    with open_cluster(plan, Progress(quiet=True)) as hosts:
         assert [remote.run("echo here").text for remote in hosts.remotes.values()] == ["here"] * 3
         firsts = [addresses[0] for addresses in hosts.addresses.values()]
         assert [first.rpartition(".")[2] for first in firsts] == ["1", "2", "3"]

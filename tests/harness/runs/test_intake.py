@@ -1,7 +1,7 @@
 """What a host's file says becomes history, or an op that says that it could not: from the file to the verdict.
 
 Nothing here needs a host.  The injector's own tail reads a file, its pushes are heard as from the channel, and the
-checkers judge the history (harness/runs/fleet.py, harness/hosts/injector_client.py, nemesis/injector/file_streams.py).
+checkers judge the history (harness/runs/intake.py, harness/hosts/injector_client.py, nemesis/injector/file_streams.py).
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import Recorder
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.runs import fleet as fleets
+from onethrone.harness.runs import intake
 from onethrone.harness.runs.cluster import Cluster
-from onethrone.harness.runs.fleet import EVENTS, Fleet
+from onethrone.harness.runs.deployment import Deployment
+from onethrone.harness.runs.intake import EVENTS
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.base import Ensemble, HostTime, Node, ProcessStarted, ServerReport, StateReport
 from onethrone.nemesis.faults import When
@@ -40,23 +41,24 @@ from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
 HOSTS = ("n1", "n2", "n3")
 
 
-class Heard:
-    """A fleet of hosts that are this process: their clock is ours, and each one's file is in `folder`."""
+class LocalHosts:
+    """Hosts that are this process: their clock is ours, and each one's file is in `folder`."""
 
     def __init__(self, folder: Path, system: str = "onethrone", **by_host: str) -> None:
-        places = {host: Node(host, sid, f"10.0.0.{sid}", "/d") for sid, host in enumerate(HOSTS, 1)}
-        ensemble = Ensemble(places)
-        made = mixed.create(system, by_host, None, ensemble)
+        nodes = {host: Node(host, sid, f"10.0.0.{sid}", "/d") for sid, host in enumerate(HOSTS, 1)}
+        ensemble = Ensemble(nodes)
+        under_test = mixed.create(system, by_host, None, ensemble)
         self.folder = folder
         self.ended = False
         self.record = Recorder(folder / "history.jsonl")
-        value = run_value("test", 1, made, ensemble)
+        value = run_value("test", 1, under_test, ensemble)
         self.record.note("controller", "info", "run", value)
         cluster = Cluster(
             {host: Remote(host) for host in HOSTS}, {}, {host: {} for host in HOSTS}, dict.fromkeys(HOSTS, "")
         )
-        observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
-        self.fleet = Fleet(Plan(), cluster, made, "/d", msgspec.convert(value, RunOp), observer)
+        monitor = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
+        self.deployment = Deployment(Plan(), cluster, under_test, "/d", msgspec.convert(value, RunOp), monitor)
+        self.intake = self.deployment.intake
         self.tails = {host: FileStream(EVENTS, str(folder / host), 0) for host in HOSTS}
         for host in HOSTS:
             injector = self.injector(host)
@@ -65,7 +67,7 @@ class Heard:
             injector.wall_clock.seen(time.monotonic_ns(), *stamp()["wall"])
 
     def injector(self, host: str) -> Injector:
-        return self.fleet._injectors[host]
+        return self.deployment._injectors[host]
 
     def write(self, host: str, *lines: bytes) -> None:
         with open(self.folder / host, "ab") as file:
@@ -78,13 +80,17 @@ class Heard:
                 self.injector(host)._hear(json.dumps({**push, **stamp()}).encode())
 
     def end(self) -> Verdict:
-        """As a run ends: everything is counted, by the fleet, as the resident answers a drain."""
+        """As a run ends: everything is counted, by the intake, as the resident answers a drain."""
         self.listen()
         for host, tail in self.tails.items():
             injector, counted = self.injector(host), tail.counted()
             injector.request = lambda *_, c=counted: _Drained(c)  # type: ignore[method-assign,assignment]
-        streams = self.fleet.drain(5.0)
-        ended = {"complete": not self.fleet.errors, "streams": streams, "reason": "; ".join(self.fleet.errors) or None}
+        streams = self.intake.drain(5.0)
+        ended = {
+            "complete": not self.intake.errors,
+            "streams": streams,
+            "reason": "; ".join(self.intake.errors) or None,
+        }
         self.record.note("controller", "info", "end", ended)
         self.record.close()
         self.ended = True
@@ -105,11 +111,11 @@ class _Drained:
 
 
 @pytest.fixture
-def heard(tmp_path: Path) -> Iterator[Heard]:
-    made = Heard(tmp_path)
-    yield made
-    if not made.ended:
-        made.record.close()
+def hosts(tmp_path: Path) -> Iterator[LocalHosts]:
+    under_test = LocalHosts(tmp_path)
+    yield under_test
+    if not under_test.ended:
+        under_test.record.close()
 
 
 def event(f: str, value: Any, at: int | None = None) -> bytes:
@@ -163,76 +169,76 @@ HOSTILE: dict[str, Callable[[], bytes]] = {
 
 @pytest.mark.parametrize("what", HOSTILE)
 def test_a_line_that_cannot_be_used_is_an_op_the_next_lines_are_heard_and_the_verdict_is_unknown(
-    what: str, heard: Heard
+    what: str, hosts: LocalHosts
 ) -> None:
-    heard.write("n1", leads(1, 1))
-    heard.write("n2", HOSTILE[what](), follows(2, 1, 1))
-    verdict = heard.end()
-    (unreadable,) = heard.ops("unreadable")
+    hosts.write("n1", leads(1, 1))
+    hosts.write("n2", HOSTILE[what](), follows(2, 1, 1))
+    verdict = hosts.end()
+    (unreadable,) = hosts.ops("unreadable")
     assert unreadable.process == "n2"
     assert unreadable.value["why"]
     assert len(unreadable.value["line"]) <= 500
-    assert [op.process for op in heard.ops("state")] == ["n1", "n2"]
-    assert heard.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
+    assert [op.process for op in hosts.ops("state")] == ["n1", "n2"]
+    assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
     assert verdict.valid == "unknown"
     assert "1 line of n2 could not be used" in verdict.reasons
 
 
 @pytest.mark.parametrize("what", HOSTILE)
-def test_a_violation_that_is_heard_after_a_line_that_cannot_be_used_is_still_one(what: str, heard: Heard) -> None:
-    heard.write("n1", leads(1, 1))
-    heard.write("n2", HOSTILE[what](), leads(2, 1))
-    verdict = heard.end()
+def test_a_violation_that_is_heard_after_a_line_that_cannot_be_used_is_still_one(what: str, hosts: LocalHosts) -> None:
+    hosts.write("n1", leads(1, 1))
+    hosts.write("n2", HOSTILE[what](), leads(2, 1))
+    verdict = hosts.end()
     assert verdict.valid is False
     assert "unique-leader" in verdict.broken
 
 
-def test_all_lines_that_can_be_used_count(heard: Heard) -> None:
-    heard.write("n1", leads(1, 1), b"\n", event("note", {"of": "no interest"}))
-    heard.write("n2", follows(2, 1, 1))
-    verdict = heard.end()
-    assert heard.ops("unreadable") == []
+def test_all_lines_that_can_be_used_count(hosts: LocalHosts) -> None:
+    hosts.write("n1", leads(1, 1), b"\n", event("note", {"of": "no interest"}))
+    hosts.write("n2", follows(2, 1, 1))
+    verdict = hosts.end()
+    assert hosts.ops("unreadable") == []
     assert not [reason for reason in verdict.reasons if "arrived" in reason]
 
 
-def test_a_last_line_that_was_cut_is_an_op_and_counts_as_sent(heard: Heard) -> None:
-    heard.write("n1", leads(1, 1))
-    heard.write("n2", follows(2, 1, 1), follows(2, 1, 1)[:50])
-    verdict = heard.end()
-    (unreadable,) = heard.ops("unreadable")
+def test_a_last_line_that_was_cut_is_an_op_and_counts_as_sent(hosts: LocalHosts) -> None:
+    hosts.write("n1", leads(1, 1))
+    hosts.write("n2", follows(2, 1, 1), follows(2, 1, 1)[:50])
+    verdict = hosts.end()
+    (unreadable,) = hosts.ops("unreadable")
     assert "it has no end" in unreadable.value["why"]
-    assert heard.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
+    assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 2, "received": 1}
     assert verdict.valid == "unknown"
 
 
-def test_a_line_that_is_written_in_pieces_is_heard_whole(heard: Heard) -> None:
+def test_a_line_that_is_written_in_pieces_is_heard_whole(hosts: LocalHosts) -> None:
     line = follows(2, 1, 1)
     for part in (line[:1], line[1:60], line[60:]):
-        assert heard.ops("state") == []
-        heard.write("n2", part)
-        heard.listen()
-    assert len(heard.ops("state")) == 1
+        assert hosts.ops("state") == []
+        hosts.write("n2", part)
+        hosts.listen()
+    assert len(hosts.ops("state")) == 1
 
 
-def test_a_huge_line_that_grows_is_one_line_however_often_it_is_looked_at(heard: Heard) -> None:
+def test_a_huge_line_that_grows_is_one_line_however_often_it_is_looked_at(hosts: LocalHosts) -> None:
     for _ in range(5):
-        heard.write("n2", b"x" * LINE_MAX_BYTES)
-        heard.listen()
-    heard.write("n2", b"\n", follows(2, 1, 1))
-    heard.end()
-    (unreadable,) = heard.ops("unreadable")
+        hosts.write("n2", b"x" * LINE_MAX_BYTES)
+        hosts.listen()
+    hosts.write("n2", b"\n", follows(2, 1, 1))
+    hosts.end()
+    (unreadable,) = hosts.ops("unreadable")
     assert f"{5 * LINE_MAX_BYTES + 1} bytes" in unreadable.value["why"]
-    assert len(heard.ops("state")) == 1
+    assert len(hosts.ops("state")) == 1
 
 
 def test_a_flood_of_lines_that_cannot_be_used_is_counted_and_not_kept(
-    heard: Heard, monkeypatch: pytest.MonkeyPatch
+    hosts: LocalHosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fleets, "UNREADABLE_MAX", 10)
-    heard.write("n2", b"?\n" * 5000)
-    heard.end()
-    assert len(heard.ops("unreadable")) == 10
-    assert heard.ops("end")[0].value["streams"]["n2"] == {"sent": 5000, "received": 0}
+    monkeypatch.setattr(intake, "UNREADABLE_MAX", 10)
+    hosts.write("n2", b"?\n" * 5000)
+    hosts.end()
+    assert len(hosts.ops("unreadable")) == 10
+    assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 5000, "received": 0}
 
 
 class _Reader:
@@ -246,41 +252,43 @@ class _Reader:
             raise KeyError(line)
 
 
-def test_a_reader_that_fails_leaves_a_line_that_could_not_be_used(heard: Heard) -> None:
-    heard.fleet._follows["n2"] = _Reader()
+def test_a_reader_that_fails_leaves_a_line_that_could_not_be_used(hosts: LocalHosts) -> None:
+    hosts.intake.parsers["n2"] = _Reader()
     now = NOW()
-    heard.write("n2", b"good %d\nfail %d\ngood %d\n" % (now, now, now))
-    heard.end()
-    (unreadable,) = heard.ops("unreadable")
+    hosts.write("n2", b"good %d\nfail %d\ngood %d\n" % (now, now, now))
+    hosts.end()
+    (unreadable,) = hosts.ops("unreadable")
     assert unreadable.value == {
         "line": f"fail {now}",
-        "why": f"the reader of onethrone's lines failed: KeyError: 'fail {now}'",
+        "why": f"the parser of onethrone's log failed: KeyError: 'fail {now}'",
     }
-    assert heard.ops("end")[0].value["streams"]["n2"] == {"sent": 3, "received": 2}
+    assert hosts.ops("end")[0].value["streams"]["n2"] == {"sent": 3, "received": 2}
 
 
 def test_a_log_line_is_dated_by_the_wall_clock_of_its_time(tmp_path: Path) -> None:
     """ZooKeeper's lines carry the wall clock.  It is set back by an hour, by two stamps, between two of them."""
-    heard = Heard(tmp_path, "zookeeper")
-    injector = heard.injector("n2")
+    hosts = LocalHosts(tmp_path, "zookeeper")
+    injector = hosts.injector("n2")
     first, last = NOW(), NOW() + 10**9
     (_, high) = stamp()["wall"]
     injector.clock.exchange(last, last, last, last)
     injector.wall_clock.seen(first, high, high)
     injector.wall_clock.seen(last, high - 3600 * 10**9, high - 3600 * 10**9)
     at = HostTime(wall_ns=first + high + 3 * 10**8, error_ns=500_000)
-    assert heard.fleet._report("n2", "state", {"role": "LOOKING"}, at) == ""
+    assert hosts.intake._record("n2", "state", {"role": "LOOKING"}, at) == ""
     at = HostTime(wall_ns=last + high - 3600 * 10**9 - 10**8, error_ns=500_000)
-    assert heard.fleet._report("n2", "state", {"role": "LOOKING"}, at) == ""
-    before, after = heard.ops("state")
+    assert hosts.intake._record("n2", "state", {"role": "LOOKING"}, at) == ""
+    before, after = hosts.ops("state")
     assert before.host_time is not None
     assert after.host_time is not None
     assert before.host_time <= after.host_time, "a server writes one line after the other"
-    assert before.earliest <= first + 3 * 10**8 - heard.record.origin_ns <= before.latest
-    assert after.earliest <= last - 10**8 - heard.record.origin_ns <= after.latest
+    assert before.earliest <= first + 3 * 10**8 - hosts.record.origin_ns <= before.latest
+    assert after.earliest <= last - 10**8 - hosts.record.origin_ns <= after.latest
     at = HostTime(wall_ns=last + high + 5 * 10**9)
-    assert "no time that the host's wall clock has shown" in heard.fleet._report("n2", "state", {"role": "LOOKING"}, at)
-    heard.record.close()
+    assert "no time that the host's wall clock has shown" in hosts.intake._record(
+        "n2", "state", {"role": "LOOKING"}, at
+    )
+    hosts.record.close()
 
 
 class _WallReader:
@@ -294,11 +302,11 @@ class _WallReader:
         yield ProcessStarted(at) if word == "started" else StateReport(at, "LOOKING")
 
 
-def test_a_wall_clock_that_was_set_back_turns_no_reports_of_a_host_around(heard: Heard) -> None:
+def test_a_wall_clock_that_was_set_back_turns_no_reports_of_a_host_around(hosts: LocalHosts) -> None:
     """It is set back by 2 s, between stamps at 3.0 and 3.5 s.  The server is killed at 4.0 s, and started anew."""
     s, start = 10**9, NOW()
-    injector = heard.injector("n2")
-    heard.fleet._follows["n2"] = _WallReader()
+    injector = hosts.injector("n2")
+    hosts.intake.parsers["n2"] = _WallReader()
     injector.wall_clock = WallClock()
     for half in range(17):
         at = start + half * s // 2
@@ -307,44 +315,44 @@ def test_a_wall_clock_that_was_set_back_turns_no_reports_of_a_host_around(heard:
 
     def line(word: str, at_ms: int) -> None:
         wall = start + at_ms * s // 1000 - (2 * s if at_ms > 3250 else 0)
-        heard.fleet._lines("n2", EVENTS, [f"{word} {wall}"])
+        hosts.intake.on_lines("n2", [f"{word} {wall}"])
 
     truth = [500, 2900, 3900, 4000, 4200, 4300]
     line("started", 500)
     line("state", 2900)
     line("state", 3900)
-    heard.fleet._event("n2", {"event": "stopped", "host_time": start + 4 * s, "how": "signal", "code": 9})
+    hosts.intake.on_event("n2", {"event": "stopped", "host_time": start + 4 * s, "how": "signal", "code": 9})
     line("started", 4200)
     line("state", 4300)
-    ops = [op for op in read(heard.folder / "history.jsonl") if op.process == "n2"]
+    ops = [op for op in read(hosts.folder / "history.jsonl") if op.process == "n2"]
     assert [op.f for op in ops] == ["started", "state", "state", "stopped", "started", "state"]
     assert [op.f for op in ordered(ops)] == [op.f for op in ops]
     for op, at_ms in zip(ops, truth, strict=True):
-        happened = start + at_ms * s // 1000 - heard.record.origin_ns
+        happened = start + at_ms * s // 1000 - hosts.record.origin_ns
         assert op.earliest <= happened <= op.latest, (op.f, at_ms)
 
 
-def test_what_a_dead_server_left_on_its_disk_is_in_the_history(heard: Heard) -> None:
+def test_what_a_dead_server_left_on_its_disk_is_in_the_history(hosts: LocalHosts) -> None:
     files = {"/d/data/version-2/acceptedEpoch": "Nw==", "/d/data/version-2/currentEpoch": "dHdvCg=="}  # "7", "two"
-    at = heard.injector("n2").clock.first
-    heard.fleet._event("n2", {"event": "stopped", "host_time": at, "how": "signal", "code": 9})
-    heard.fleet._event("n2", {"event": "stored", "host_time": at, "server": "server", "files": files})
-    heard.end()
-    (stored,) = heard.ops("stored")
+    at = hosts.injector("n2").clock.first
+    hosts.intake.on_event("n2", {"event": "stopped", "host_time": at, "how": "signal", "code": 9})
+    hosts.intake.on_event("n2", {"event": "stored", "host_time": at, "server": "server", "files": files})
+    hosts.end()
+    (stored,) = hosts.ops("stored")
     assert (stored.process, stored.value) == ("n2", {"accepted_epoch": 7})
-    assert [op.f for op in read(heard.folder / "history.jsonl") if op.process == "n2"] == ["stopped", "stored"]
+    assert [op.f for op in read(hosts.folder / "history.jsonl") if op.process == "n2"] == ["stopped", "stored"]
 
 
-def test_a_host_that_was_starved_before_it_was_first_heard_is_starved_from_then_on(heard: Heard) -> None:
+def test_a_host_that_was_starved_before_it_was_first_heard_is_starved_from_then_on(hosts: LocalHosts) -> None:
     """The injector measures from its own start on.  No server was there before the controller was first heard."""
-    clock = heard.injector("n2").clock
+    clock = hosts.injector("n2").clock
     assert clock.first is not None
     event = {"event": "starved", "seq": 0, "host_time": clock.first - 10**9, "late_ns": 9 * 10**8}
     clock.told(NOW(), NOW())
-    heard.fleet._event("n2", event)
-    assert heard.fleet.errors == []
-    (starved,) = heard.ops("starved")
-    assert starved.earliest <= clock.first - heard.record.origin_ns <= starved.latest
+    hosts.intake.on_event("n2", event)
+    assert hosts.intake.errors == []
+    (starved,) = hosts.ops("starved")
+    assert starved.earliest <= clock.first - hosts.record.origin_ns <= starved.latest
 
 
 # ---- what else is not to be passed over ------------------------------------------------------------------------------
@@ -358,23 +366,23 @@ def test_a_host_that_was_starved_before_it_was_first_heard_is_starved_from_then_
         ({"event": "tail-failed", "stream": "events", "error": "EIO"}, "n2: its events cannot be read: EIO"),
         (
             {"event": "healed", "why": "lease", "faults": []},
-            "n2: its injector heard nothing from the controller for a lease, and undid every fault",
+            "n2: its injector received nothing from the controller for a lease, and undid every fault",
         ),
         ({"event": "healed", "why": "asked", "faults": []}, ""),
         ({"event": "stopped", "how": "exit", "code": []}, "n2: the event 'stopped' of its injector is not in the"),
     ],
 )
 def test_what_makes_a_run_incomplete_is_said_at_once(
-    event: dict[str, Any], says: str, heard: Heard, capsys: pytest.CaptureFixture[str]
+    event: dict[str, Any], says: str, hosts: LocalHosts, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    heard.fleet._observer._progress = Progress()
+    hosts.deployment._monitor._progress = Progress()
     now = NOW()
-    heard.injector("n2").clock.told(now, now)
-    heard.fleet._event("n2", {"host_time": now, "seq": 0, **event})
+    hosts.injector("n2").clock.told(now, now)
+    hosts.intake.on_event("n2", {"host_time": now, "seq": 0, **event})
     if says:
-        assert heard.fleet.errors[0].startswith(says)
+        assert hosts.intake.errors[0].startswith(says)
         assert says in capsys.readouterr().err
-    assert bool(heard.fleet.errors) == bool(says)
+    assert bool(hosts.intake.errors) == bool(says)
 
 
 @pytest.mark.parametrize("whose", ["clock", "host-clock"])
@@ -383,78 +391,78 @@ def test_lines_of_a_server_whose_clock_was_bent_are_dated_by_when_they_appeared(
 ) -> None:
     """Their own times are the bent clock's: here it is an hour ahead."""
     began = NOW()
-    heard = Heard(tmp_path, "zookeeper")
-    heard.fleet._follows["n2"] = _WallReader()
-    monkeypatch.setattr(heard.fleet._injectors, "send_all", lambda *_: {})
-    heard.fleet.send_all({"n2": {"do": whose}}, 1.0)
-    heard.write("n2", b"")
-    heard.listen()
+    hosts = LocalHosts(tmp_path, "zookeeper")
+    hosts.intake.parsers["n2"] = _WallReader()
+    monkeypatch.setattr(hosts.deployment._injectors, "send_all", lambda *_: {})
+    hosts.deployment.send_all({"n2": {"do": whose}}, 1.0)
+    hosts.write("n2", b"")
+    hosts.listen()
     before = NOW()
-    heard.write("n2", b"state %d\nstate %d\n" % (time.time_ns() + 3600 * 10**9, time.time_ns()))
+    hosts.write("n2", b"state %d\nstate %d\n" % (time.time_ns() + 3600 * 10**9, time.time_ns()))
     after = NOW()
-    heard.listen()
-    tail = heard.tails["n2"]
-    heard.tails["n2"] = FileStream(EVENTS, tail.path, tail.offset)  # a new channel, which knows of no earlier look
-    heard.write("n2", b"state %d\n" % time.time_ns())
-    heard.end()
+    hosts.listen()
+    tail = hosts.tails["n2"]
+    hosts.tails["n2"] = FileStream(EVENTS, tail.path, tail.offset)  # a new channel, which knows of no earlier look
+    hosts.write("n2", b"state %d\n" % time.time_ns())
+    hosts.end()
     width_max = NOW() - began + 10**8
-    *ops, last = heard.ops("state")
+    *ops, last = hosts.ops("state")
     assert last.latest - last.earliest < width_max, "it came after the lines before it"
     assert len(ops) == 2
     for op in ops:
-        assert op.earliest <= before - heard.record.origin_ns
-        assert op.latest >= after - heard.record.origin_ns
+        assert op.earliest <= before - hosts.record.origin_ns
+        assert op.latest >= after - hosts.record.origin_ns
         assert op.latest - op.earliest < width_max, "between two looks at the file, and not any time"
 
 
 def test_groups_are_written_down_once_and_judged_each_by_itself(tmp_path: Path) -> None:
     """Two servers lead term 1, each of another group; then n2 leads it in the group of n1, too."""
-    heard = Heard(tmp_path, "nats")
+    hosts = LocalHosts(tmp_path, "nats")
     now = datetime.now(UTC) + timedelta(milliseconds=50)
 
     def logs(host: str, *messages: str) -> None:
         stamp = f"{now:%Y/%m/%d %H:%M:%S.%f}"
-        heard.write(host, *(f"[7] {stamp} [DBG] {message}\n".encode() for message in messages))
-        heard.listen()
+        hosts.write(host, *(f"[7] {stamp} [DBG] {message}\n".encode() for message in messages))
+        hosts.listen()
 
     def leads(host: str, group: str) -> None:
-        of = f"RAFT [{heard.fleet._system.identity(host)} - {group}]"
+        of = f"RAFT [{hosts.deployment._system.identity(host)} - {group}]"
         request = "Sending out voteRequest {term:1 lastTerm:0 lastIndex:0 candidate:x reply:}"
         logs(host, f"{of} {request}", f"{of} Switching to leader")
 
-    peers = " ".join(heard.fleet._system.identity(host) for host in HOSTS)
+    peers = " ".join(hosts.deployment._system.identity(host) for host in HOSTS)
     for host in HOSTS:
         logs(host, *(f"JetStream cluster creating raft group:&{{Name:{name} Peers:[{peers}]}}" for name in ("a", "b")))
     time.sleep(0.1)  # a line may not come before its time
     leads("n1", "a")
     leads("n2", "b")
     leads("n2", "a")
-    verdict = heard.end()
-    assert [op.value for op in heard.ops("group")] == [{"group": name, "members": [*HOSTS]} for name in ("a", "b")]
-    assert heard.ops("unreadable") == []
+    verdict = hosts.end()
+    assert [op.value for op in hosts.ops("group")] == [{"group": name, "members": [*HOSTS]} for name in ("a", "b")]
+    assert hosts.ops("unreadable") == []
     (violation,) = verdict.violations
     assert "(group a)" in violation.message
 
 
 def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_time(tmp_path: Path) -> None:
     """Its own injector notices nothing: the clock of a virtual machine that is stopped stands still, too."""
-    heard = Heard(tmp_path)
+    hosts = LocalHosts(tmp_path)
     since = time.monotonic_ns()
-    heard.write("n1", leads(1, 1))
-    heard.listen()
-    heard.fleet._event("n1", {"event": "stood-still", "since": since, "until": since + 9, "lost_ns": 14_400_000_000})
-    verdict = heard.end()
-    assert [(op.process, op.value["late_ns"]) for op in heard.ops("starved")] == [("n1", 14_400_000_000)]
-    assert [op.value["stood_still"] for op in heard.ops("recovered")] == [True]
+    hosts.write("n1", leads(1, 1))
+    hosts.listen()
+    hosts.intake.on_event("n1", {"event": "stood-still", "since": since, "until": since + 9, "lost_ns": 14_400_000_000})
+    verdict = hosts.end()
+    assert [(op.process, op.value["late_ns"]) for op in hosts.ops("starved")] == [("n1", 14_400_000_000)]
+    assert [op.value["stood_still"] for op in hosts.ops("recovered")] == [True]
     assert any(note.startswith("n1 was starved of the processor") for note in verdict.notes)
 
 
 def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    heard = Heard(tmp_path, n1="zookeeper")
+    hosts = LocalHosts(tmp_path, n1="zookeeper")
     sent: dict[str, Any] = {}
-    monkeypatch.setattr(heard.fleet._injectors, "send_armed", lambda orders, *_: sent.update(orders))
-    heard.fleet.arm({"n1": {"do": "kill"}, "n2": {"do": "kill"}}, When("looking"), threading.Event())
-    heard.record.close()
+    monkeypatch.setattr(hosts.deployment._injectors, "send_armed", lambda orders, *_: sent.update(orders))
+    hosts.deployment.arm({"n1": {"do": "kill"}, "n2": {"do": "kill"}}, When("looking"), threading.Event())
+    hosts.record.close()
     assert {host: (order["when"]["path"], order["when"]["lines"]) for host, order in sent.items()} == {
         "n1": ("/d/server.log", (("QuorumPeer] - LOOKING",),)),
         "n2": ("/d/events.jsonl", (('"role":"LOOKING"',),)),

@@ -32,10 +32,10 @@ class Watched:
     def __init__(self, folder: Path, **systems: str) -> None:
         ensemble = Ensemble({host: Node(host, sid) for sid, host in enumerate(HOSTS, 1)})
         self.record = Recorder(folder / "history.jsonl")
-        self.observer = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
+        self.monitor = ClusterMonitor(self.record, HOSTS, (), Progress(quiet=True))
         addresses = {host: (f"10.0.0.{sid}",) for sid, host in enumerate(HOSTS, 1)}
         system = mixed.create("zookeeper", systems, None, ensemble)
-        self.witness = StatusPoller(system, addresses, {"1": 1, "2": 2, "3": 3}, self.forward, self.observer)
+        self.witness = StatusPoller(system, addresses, {"1": 1, "2": 2, "3": 3}, self.forward, self.monitor)
         self.answers: dict[str, str | None] = {"n1": FOLLOWER, "n2": LEADER, "n3": FOLLOWER}
         """By host; None: the server is paused."""
         self.asked: queue.SimpleQueue[str] = queue.SimpleQueue()
@@ -44,7 +44,7 @@ class Watched:
             self.report(host, role="LEADING" if host == "n2" else "FOLLOWING", leader=2, phase="broadcast")
 
     def report(self, host: str, **state: Any) -> None:
-        self.observer.report(host, "state", state, controller_ns=time.monotonic_ns())
+        self.monitor.report(host, "state", state, controller_ns=time.monotonic_ns())
 
     def forward(self, host: str, address: str, port: int, deadline_s: float) -> socket.socket:
         if (host, address) == ("n1", "127.0.0.1"):
@@ -87,11 +87,11 @@ def by_host(ops: list[Op]) -> dict[Any, Any]:
 
 
 def test_no_report_is_doubted_while_all_follow_one_leader_and_no_fault_is_in_force(watched: Watched) -> None:
-    assert not any(watched.observer.doubtful(host) for host in HOSTS)
+    assert not any(watched.monitor.reports_to_confirm(host) for host in HOSTS)
 
 
 def test_under_a_fault_every_server_is_asked_and_its_answer_changes_no_state(watched: Watched) -> None:
-    watched.observer.faults_in_force = True
+    watched.monitor.faults_in_force = True
     watched.answers |= {"n2": NOT_SERVING, "n3": LEADER}
     ops = watched.statuses(*HOSTS)
     assert by_host(ops) == {
@@ -100,18 +100,18 @@ def test_under_a_fault_every_server_is_asked_and_its_answer_changes_no_state(wat
         "n3": {"role": "LEADING", "leader": 3, "epoch": 5},
     }
     assert all(op.type == "info" and op.time_error for op in ops)
-    assert watched.observer.converged(HOSTS)
+    assert watched.monitor.converged(HOSTS)
 
 
 @pytest.mark.parametrize(("f", "value"), [("state", {"role": "LOOKING"}), ("started", {})], ids=["looking", "silent"])
 def test_a_server_that_reports_no_leader_is_asked(watched: Watched, f: str, value: dict[str, str]) -> None:
-    watched.observer.report("n3", f, value, controller_ns=time.monotonic_ns())
+    watched.monitor.report("n3", f, value, controller_ns=time.monotonic_ns())
     assert by_host(watched.statuses("n3"))["n3"] == {"role": "FOLLOWING"}
 
 
 @pytest.mark.parametrize("answer", [None, "", "srvr is not executed because it is not in the whitelist.\n"])
 def test_a_server_that_does_not_answer_writes_no_op(watched: Watched, answer: str | None) -> None:
-    watched.observer.report("n2", "stopped", {}, controller_ns=time.monotonic_ns())
+    watched.monitor.report("n2", "stopped", {}, controller_ns=time.monotonic_ns())
     watched.answers["n2"] = answer
     assert by_host(watched.statuses(*HOSTS)).keys() == {"n1", "n3"}
 
@@ -124,6 +124,6 @@ def test_a_server_that_is_still_synchronizing_is_not_contradicted_by_not_serving
 
 def test_in_a_mixed_ensemble_our_own_server_is_not_asked(tmp_path: Path) -> None:
     watched = Watched(tmp_path, n1="onethrone")
-    watched.observer.faults_in_force = True
+    watched.monitor.faults_in_force = True
     assert by_host(watched.statuses("n2", "n3")).keys() == {"n2", "n3"}
     watched.record.close()

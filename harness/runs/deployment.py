@@ -1,0 +1,348 @@
+"""Deployment: installs a run's servers on their hosts, starts and stops them, collects their files, and cleans up.
+
+Each host has an injector, which starts and stops the server, streams its log and applies faults.  What the hosts send
+back goes to `harness.runs.intake`.
+
+    with Deployment(plan, cluster, system, directory, run, monitor) as deployment:   # the injectors are up
+        deployment.start_servers(60)
+        deployment.send_all({"n2": {"do": "pause", "fault": "f1"}}, 20)
+        deployment.stop_servers(60)
+                                                    # every fault is undone, and the run's files on the hosts are gone
+"""
+
+from __future__ import annotations
+
+import glob
+import json
+import logging
+import shlex
+import threading
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from onethrone.checker.schema import RunOp
+from onethrone.harness import ConnectionLost, DeadlinePassed, HarnessError, describe_unexpected
+from onethrone.harness.common import signals
+from onethrone.harness.hosts import data_folder, leftovers, reboots
+from onethrone.harness.hosts.injector_client import ARCHIVE, Answer
+from onethrone.harness.hosts.injectors import Injectors
+from onethrone.harness.hosts.root import SharedFolder
+from onethrone.harness.hosts.ssh.remote import CONNECTING_AT_ONCE, UNREACHABLE
+from onethrone.harness.plan.schema import Plan
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.runs.cluster import Cluster
+from onethrone.harness.runs.intake import EVENTS, Intake
+from onethrone.harness.runs.power_faults import PowerFaults
+from onethrone.harness.runs.status_poller import StatusPoller
+from onethrone.harness.systems.base import (
+    SupportsDataDir,
+    SupportsInspection,
+    SupportsLiveStoredState,
+    SupportsPrepare,
+    SupportsStepDown,
+    SupportsStoredState,
+    SupportsUnwrap,
+    System,
+    events_of,
+)
+from onethrone.harness.systems.unreadable_log import sample_line
+from onethrone.nemesis.faults import Request, When
+from onethrone.nemesis.kinds.base import POWER_COMMAND
+
+LOG = logging.getLogger(__name__)
+
+CLOCK_ACTIONS = ("clock", "host-clock")  # requests after which a server's lines may have wrong times
+
+ANSWER_S = 10.0
+"""Seconds that a host has for a fault that waited for an event, beyond the time that it waited."""
+
+SAMPLED_BYTES = 64 << 10
+"""How much of a log's end is searched for a sample line."""
+
+ELF_MAGIC = b"\x7fELF"
+"""The first bytes of a Linux executable."""
+
+
+class Deployment:
+    """The injectors and servers of one run, as a context manager that leaves nothing behind."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        cluster: Cluster,
+        system: System,
+        directory: str,
+        run: RunOp,
+        monitor: ClusterMonitor,
+    ) -> None:
+        self._cluster = cluster
+        self._directory = directory
+        self._folders = {
+            host: SharedFolder(remote, cluster.privilege[host], directory) for host, remote in cluster.remotes.items()
+        }
+        self._monitor = monitor
+        self._system = system
+        self._lifecycle = system.lifecycle()
+        self.still_broken: list[str] = []
+        """After the block: what could not be undone, in sentences that name the host."""
+        self.unhealed: set[str] = set()
+        """After the block: the hosts that did not confirm that they have undone everything, nor say what is left."""
+        self._injectors = Injectors(
+            cluster.remotes,
+            f"{directory}/injector",
+            lease_s=plan.nemesis.lease_s,
+            privilege=cluster.privilege,
+            on_lines=lambda host, _, lines: self.intake.on_lines(host, lines),
+            on_event=self._on_event,
+        )
+        self.intake = Intake(system, run, directory, self._injectors, monitor)
+        self._power_faults = PowerFaults(
+            cluster, self._injectors, plan.nemesis.lease_s, self._on_power_loss, self._reboot, self._log_tails
+        )
+        self._status_poller = StatusPoller(
+            system,
+            cluster.addresses,
+            self.intake.sid_by_identity,
+            lambda host, *target: cluster.remotes[host].forward(*target),
+            monitor,
+        )
+
+    def __enter__(self) -> Deployment:
+        try:
+            self._on_each_host(lambda host: self._folders[host].make())
+            self._injectors.start()
+        except BaseException:
+            self._remove()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._remove()
+
+    def _remove(self) -> None:
+        self._status_poller.stop()
+        self.still_broken += self._power_faults.close()
+        unclean = set()
+        for host, answer in self._injectors.shutdown().items():
+            if not answer.ok:
+                LOG.warning("%s: the injector did not exit cleanly: %s", host, answer.error)
+                if not self._heal(host):
+                    unclean.add(host)  # its folder tells `onethrone heal` what to undo
+        for problem in self.still_broken:
+            self._monitor.log(problem)
+        if self._cluster.keep:
+            return
+        failed = self._on_each_host(
+            lambda host: None if host in unclean else self._folders[host].remove(), raises=False
+        )
+        for host, problem in failed.items():
+            self._monitor.log(f"{host}: {self._directory} is left behind ({problem}); `onethrone heal` removes it")
+
+    def _heal(self, host: str) -> bool:
+        """Undo what an unresponsive injector left, with a separate command: its watchdog may be dead, too.
+
+        Returns False if the run's folder has to stay, because something is still broken or the host did not answer.
+        """
+        folder = SharedFolder(
+            self._cluster.remotes[host], self._cluster.privilege[host], self._directory, deadline_s=leftovers.DEADLINE_S
+        )
+        try:
+            outcome = json.loads(folder.run(_HEAL)) or {}
+        except (*UNREACHABLE, ValueError) as error:
+            LOG.warning("%s: healing it failed: %s", host, error)
+            self._monitor.log(
+                f"{host}: its injector is lost, and it cannot be healed now. Its server runs on for two leases, or, if "
+                f"injector and watchdog were both killed, until `onethrone heal` ends it"
+            )
+            self.unhealed.add(host)
+            return not isinstance(error, ConnectionLost | DeadlinePassed)  # else `heal` may get further later
+        if pids := ", ".join(map(str, outcome.get("ended", ()))):
+            self._monitor.log(f"{host}: ended the server that its injector left (process {pids})")
+        self.still_broken += [f"{host}: {problem}" for problem in outcome.get("stuck", ())]
+        return not outcome.get("stuck")
+
+    def _on_each_host(self, action: Callable[[str], object], *, raises: bool = True) -> dict[str, str]:
+        """Call `action` for all hosts at once.  Raises the first failure, or else returns the failures by host."""
+        problems: dict[str, str] = {}
+
+        def attempt(host: str) -> None:
+            try:
+                action(host)
+            except UNREACHABLE as error:
+                if raises:
+                    raise
+                problems[host] = str(error)
+
+        signals.thread_map(attempt, self._cluster.remotes, CONNECTING_AT_ONCE)
+        return problems
+
+    # ---- servers -----------------------------------------------------------------------------------------------------
+
+    def mount_data(self, deadline_s: float, *, mapped: bool) -> None:
+        """Give the data of each server a small file system of its own, which may be filled or, if `mapped`, whose disk
+        may be slow or fail.  Raises HostError."""
+        assert isinstance(self._lifecycle, SupportsDataDir)
+        directory, data = self._directory, self._lifecycle.data_dir
+        requests = {
+            host: Request(do="mount", path=f"{directory}/{data(host)}", mapped=mapped) for host in self._injectors
+        }
+        self._request_all(requests, deadline_s)
+
+    def start_servers(self, deadline_s: float) -> None:
+        """Put the servers' files on the hosts and start them, all at once.  Raises HostError."""
+        self._on_each_host(self._upload_files)
+        self._stream_logs()
+        self._request_all(
+            {host: {"do": "start", "server": self._server_spec(host)} for host in self._injectors}, deadline_s
+        )
+        self._status_poller.start()
+
+    def _stream_logs(self) -> None:
+        for host, injector in self._injectors.items():
+            injector.tail(EVENTS, self._log_path(host))
+
+    def _log_path(self, host: str) -> str:
+        return f"{self._directory}/{self.intake.parsers[host].path}"
+
+    def _request_all(self, requests: Mapping[str, Request], deadline_s: float) -> None:
+        for answer in self._injectors.send_all(requests, deadline_s).values():
+            answer.expect()
+
+    def _upload_files(self, host: str) -> None:
+        for path, content in self._lifecycle.files(host).items():
+            mode = 0o755 if content.startswith(ELF_MAGIC) else 0o644
+            self._cluster.remotes[host].put(content, f"{self._directory}/{path}", mode)
+
+    def prepare(self, deadline_s: float) -> bool:
+        """Give the servers what they need before the run begins; False if they need nothing.  Raises HostError."""
+        host, remote = next(iter(self._cluster.remotes.items()))
+        command = self._lifecycle.prepare(host) if isinstance(self._lifecycle, SupportsPrepare) else ()
+        if command:
+            remote.run(shlex.join(command), deadline_s=deadline_s)
+        return bool(command)
+
+    def _server_spec(self, host: str) -> dict[str, Any]:
+        command = self._lifecycle.command(host)
+        has_faketime = not self._cluster.capabilities[host].get("faketime", "unknown")
+        server: dict[str, Any] = {
+            "argv": list(command.argv),
+            "cwd": command.cwd,
+            "env": dict(command.env),
+            "stdout": command.output,
+            "stderr": command.output,
+            "clock": "monotonic" if has_faketime else None,
+        }
+        if isinstance(self._lifecycle, SupportsStoredState):
+            server["disk"] = [f"{glob.escape(self._directory)}/{path}" for path in self._lifecycle.state_files(host)]
+            server["watch"] = isinstance(self._lifecycle, SupportsLiveStoredState)
+        if command.clck is not None:
+            server["clck"] = list(command.clck)
+        if isinstance(self._lifecycle, SupportsStepDown):
+            server["step_down"] = self._lifecycle.step_down(host)
+        return server
+
+    def stop_servers(self, deadline_s: float) -> None:
+        """Stop every server gracefully; one that does not exit is killed by its injector."""
+        self._status_poller.stop()
+        for host, answer in self._injectors.request_all("stop", deadline_s, how="stop").items():
+            if not answer.ok:
+                LOG.warning("%s: the server did not stop cleanly: %s", host, answer.error)
+
+    # ---- faults ------------------------------------------------------------------------------------------------------
+
+    def send_all(self, requests: Mapping[str, Request], deadline_s: float) -> dict[str, Answer]:
+        if any(request.get("by") == POWER_COMMAND for request in requests.values()):
+            return self._power_faults.send_all(requests)
+        self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
+        return self._injectors.send_all(requests, deadline_s)
+
+    def arm(self, requests: Mapping[str, Request], when: When, cancelled: threading.Event) -> dict[str, Answer]:
+        """Have each host apply its request when its server reports the event; see `Injectors.send_armed`."""
+        self.intake.skewed |= {host for host, request in requests.items() if request["do"] in CLOCK_ACTIONS}
+        bounds = {"nth": when.nth, "after_ms": when.after_ms, "within_s": when.within_s}
+        armed = {}
+        for host, request in requests.items():
+            path, lines = self._log_path(host), events_of(self._system, host)[when.event]
+            armed[host] = {**request, "when": {"path": path, "lines": lines, **bounds}}
+        return self._injectors.send_armed(armed, when.within_s + when.after_ms / 1000 + ANSWER_S, cancelled)
+
+    def _on_power_loss(self, host: str) -> None:
+        """The host has lost power.  Its server's last lines have arrived."""
+        self._monitor.report(host, "stopped", {"how": "power"}, controller_ns=time.monotonic_ns())
+
+    def _log_tails(self, host: str) -> str:
+        return reboots.ends_of(self._folders[host], self._lifecycle.logs(host))
+
+    def _reboot(self, host: str, log_tails: str) -> None:
+        """The host has power again: wait for it to boot, and restart its injector and server.  Raises HostError."""
+        path = self._log_path(host)
+        offsets = {EVENTS: reboots.await_boot(self._cluster.remotes[host], self._folders[host], path, log_tails)}
+        self._upload_files(host)
+        self._injectors.start_again(host, offsets)
+        self._injectors[host].request("start", reboots.DEADLINE_S, server=self._server_spec(host), booted=True).expect()
+
+    def _on_event(self, host: str, event: dict[str, Any]) -> None:
+        self.intake.on_event(host, event)
+
+    # ---- the servers' files ------------------------------------------------------------------------------------------
+
+    def sample_log_line(self, host: str) -> str:
+        """A line that shows what the host's server reports; empty if there is none.  Raises HostError."""
+        parser, lines = self.intake.parsers[host], self._last_lines(host)
+        return sample_line(map(parser.unwrap, lines) if isinstance(parser, SupportsUnwrap) else lines)
+
+    def _last_lines(self, host: str) -> list[str]:
+        path = shlex.quote(self.intake.parsers[host].path)
+        return self._folders[host].run(f'tail -c {SAMPLED_BYTES} "$1"/{path} 2>/dev/null || true').splitlines()
+
+    def inspect(self, folders: Mapping[str, Path], deadline_s: float) -> None:
+        """Fetch the servers' data if their system inspects it, and record the errors that it finds."""
+        lifecycle = self._lifecycle
+        if not isinstance(lifecycle, SupportsInspection):
+            return
+        data_dirs = {host: folder / "data" for host, folder in folders.items()}
+
+        def fetch(host: str) -> None:
+            self._folders[host].chown_to_login()
+            if folder := lifecycle.inspection_dir(host):
+                data_folder.fetch(
+                    self._cluster.remotes[host], f"{self._directory}/{folder}", data_dirs[host], deadline_s
+                )
+
+        missing = self._on_each_host(fetch, raises=False)
+        for host, problem in missing.items():
+            self._monitor.log(f"{host}: the data of its server is not inspected: {problem}")
+        try:
+            for host, reported in lifecycle.inspect(
+                {host: folder for host, folder in data_dirs.items() if folder.is_dir()}
+            ):
+                value = {"signature": reported.signature, "line": reported.line, "count": reported.count}
+                self._monitor.report(host, "complaint", value, controller_ns=time.monotonic_ns())
+        except HarnessError:
+            raise
+        except Exception as error:  # noqa: BLE001 - a plug-in's parser, on files that may hold anything
+            self._monitor.log(f"the servers' data cannot be inspected: {describe_unexpected(error)}")
+
+    def collect(self, folders: Mapping[str, Path], deadline_s: float) -> list[str]:
+        """Fetch every host's logs and journal into its folder.  Returns what could not be fetched, and why."""
+        started = time.monotonic()
+        problems: list[str] = []
+
+        def fetch(host: str) -> None:
+            self._folders[host].chown_to_login()
+            for log in self._lifecycle.logs(host):
+                remaining_s = max(1.0, deadline_s - (time.monotonic() - started) / self._injectors[host].slowness)
+                try:
+                    self._cluster.remotes[host].get(
+                        f"{self._directory}/{log}", folders[host] / log, deadline_s=remaining_s
+                    )
+                except UNREACHABLE as error:
+                    problems.append(f"{log} of {host} could not be fetched: {error}")
+
+        failures = self._on_each_host(fetch, raises=False)
+        return problems + [f"no log of {host} could be fetched: {reason}" for host, reason in failures.items()]
+
+
+_HEAL = f'python3 "$1/injector/{ARCHIVE}" heal --dir "$1/injector" --slowness "$ONETHRONE_SLOWNESS"'

@@ -1,0 +1,338 @@
+"""Intake: turns what hosts send (their servers' log lines, their injectors' events) into ops of the history.
+
+The model.  A host dates what it sends by its own clock.  The stamps on its injector's messages map that clock to the
+controller's, with an error bound (`harness.hosts.host_clock`).  Ops reach the history through the cluster monitor.
+
+The rules:
+
+1.  A line counts as received when everything in it is in the history.  Any other line becomes an op `unreadable`, with
+    the reason, and the next line is parsed as usual.
+2.  Nothing goes into the history that the checkers would reject: one such op would make the whole run unreadable.
+3.  Every loss is logged at once, and makes the run incomplete: a host, events of its injector, or a fault that the
+    injector ended by itself.
+"""
+
+from __future__ import annotations
+
+import base64
+import bisect
+import logging
+import threading
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from onethrone.checker.history.op import JSON_ERRORS, TIME_MAX, Op, decode, encode
+from onethrone.checker.parsing import parse_value
+from onethrone.checker.schema import InvalidValue, RunOp
+from onethrone.harness import HostError, describe_unexpected
+from onethrone.harness.hosts.host_clock import TimeUnknown
+from onethrone.harness.hosts.injector_client import STOOD_STILL, Injector, Line
+from onethrone.harness.results.monitor import ClusterMonitor
+from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
+from onethrone.harness.systems.base import (
+    GroupCreated,
+    HostTime,
+    ProcessStarted,
+    ReportedError,
+    ServerReport,
+    StateReport,
+    SupportsLiveStoredState,
+    SupportsStoredState,
+    System,
+    UnreadableLine,
+)
+
+LOG = logging.getLogger(__name__)
+
+EVENTS = "events"
+"""The name of the stream that carries a server's log."""
+
+UNREADABLE_MAX = 1000
+"""Maximum number of a host's unreadable lines that go into the history; all of them are counted."""
+LINE_CHARS_MAX = 500
+"""Maximum number of characters of an unreadable line that go into the history."""
+RECENT_REPORTS_MAX = 2000
+"""Number of a host's last reports among which a late one is sorted in."""
+MOVED_NS_MAX = 1_000_000_000
+"""Maximum distance by which a report is moved.  More is not jitter: one of the host's times is wrong."""
+
+_EVENT_ERRORS = {
+    "lost": "it is lost: {reason}",
+    "missed": "the controller lost {count} of its injector's events",
+    "healed": "its injector received nothing from the controller for a lease, and undid every fault",
+    **dict.fromkeys(("flap-failed", "strobe-failed", "drift-failed"), "{fault}: {error}"),
+    "tail-failed": "its {stream} cannot be read: {error}",
+}
+"""The events after which a run no longer follows its plan, with their messages."""
+
+
+class Intake:
+    """Receives the lines and events of all hosts of a run, each host's from its own thread."""
+
+    def __init__(
+        self, system: System, run: RunOp, directory: str, injectors: Mapping[str, Injector], monitor: ClusterMonitor
+    ) -> None:
+        """`directory` is the run's folder on the hosts."""
+        self._system = system
+        self._lifecycle = system.lifecycle()
+        self._run = run
+        self._directory = directory
+        self._injectors = injectors
+        self._monitor = monitor
+        self.parsers = {host: system.log_parser(host) for host in injectors}
+        self.sids = {host: run.ensemble[host].sid for host in injectors}
+        self.sid_by_identity = {system.identity(host): sid for host, sid in self.sids.items()}
+        self.skewed: set[str] = set()
+        """Hosts whose clock, or whose server's clock, has been wrong.  Their lines are dated by when they appeared."""
+        self.errors: list[str] = []
+        """What makes the run incomplete, such as a lost host or a fault that a host could not keep up."""
+        self._adding_group = threading.Lock()
+        self._unreadable = dict.fromkeys(injectors, 0)
+        self._order = {host: ReportOrder() for host in injectors}
+
+    def fail(self, host: str, problem: str) -> None:
+        """Log a problem that makes the run incomplete."""
+        self.errors.append(f"{host}: {problem}")
+        self._monitor.log(f"{host}: {problem}")
+
+    def drain(self, deadline_s: float) -> dict[str, dict[str, int | None]]:
+        """Wait for the last lines.  Returns, by host, how many it `sent` (None if unknown) and how many `received`."""
+        until = time.monotonic() + deadline_s
+        counts: dict[str, dict[str, int | None]] = {}
+        for host, injector in self._injectors.items():
+            try:
+                sent = injector.drain(max(1.0, until - time.monotonic()))[EVENTS]["sent"]
+            except (HostError, KeyError) as error:
+                LOG.warning("%s: its events could not be counted: %s", host, error)
+                sent = None
+            # The injector counts a batch after its last line, so a host that is lost in mid-batch could go below 0.
+            counts[host] = {"sent": sent, "received": max(0, injector.received.get(EVENTS, 0) - self._unreadable[host])}
+        return counts
+
+    # ---- the servers' lines ------------------------------------------------------------------------------------------
+
+    def on_lines(self, host: str, lines: list[Line]) -> None:
+        """Record new lines of a server's log."""
+        for line in lines:
+            text, reason = (
+                (line, self._record_line(host, line)) if isinstance(line, str) else (line["line"], line["why"])
+            )
+            if reason:
+                self._unreadable[host] += 1
+                if self._unreadable[host] <= UNREADABLE_MAX:
+                    value = {"line": _truncate(text), "why": _truncate(reason)}
+                    self._monitor.report(host, "unreadable", value, controller_ns=time.monotonic_ns())
+
+    def _record_line(self, host: str, line: str) -> str:
+        """Returns why a part of the line could not be recorded; "" if all of it was."""
+        try:
+            ops = [self._to_op(host, report) for report in self.parsers[host].parse(line)]
+            shift_ns = self._injectors[host].boots.shift_ns
+        except Exception as error:  # noqa: BLE001 - a plug-in's parser: whatever it raises, it did not understand
+            system = self._run.ensemble[host].system or self._run.system
+            return f"the parser of {system}'s log failed: {describe_unexpected(error)}"
+        reasons = (op if isinstance(op, str) else self._record(host, *op[:2], op[2].later(shift_ns)) for op in ops)
+        return "; ".join(filter(None, reasons))
+
+    def _to_op(self, host: str, report: ServerReport) -> tuple[str, dict[str, Any], HostTime] | str:
+        """The `f`, value and time of the op that a report becomes; or why it becomes none.
+
+        A new group is recorded at once, since the reports that follow name it.
+        """
+        if isinstance(report, UnreadableLine):
+            return report.why
+        if isinstance(report, GroupCreated):
+            return self._record_group(report)
+        if isinstance(report, ProcessStarted):
+            self._order[host].on_start()
+        if isinstance(report, ReportedError):
+            if report.at is None:
+                return "a reported error without a time"
+            return "complaint", {"signature": report.signature, "line": report.line}, report.at
+        if isinstance(report, StateReport):
+            return "state", report.value(self.sids[host], self.sid_by_identity), report.at
+        return ("started" if isinstance(report, ProcessStarted) else "stopped"), dict(report.extra), report.at
+
+    def _record_group(self, report: GroupCreated) -> str:
+        """Record the op `group`, if the group is new.  Returns why it cannot be recorded."""
+        members = [host for host in self.sids if self._system.identity(host) in report.members]
+        with self._adding_group:
+            if report.group in (self._run.groups or {}):
+                return ""
+            value = {"group": report.group, "members": members}
+            reason = self._validate(Op(0, 0, "controller", "info", "group", value))  # this adds the group to the run
+            if not reason:
+                self._monitor.add_group(report.group, members)
+            return reason
+
+    # ---- the injectors' events ---------------------------------------------------------------------------------------
+
+    def on_event(self, host: str, event: dict[str, Any]) -> None:
+        """Record what an injector noticed: its server exited, a flap toggled, its lease ran out, or it is lost."""
+        name = event["event"]
+        if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "lease"):
+            self.fail(host, _EVENT_ERRORS[name].format(**event))
+        if name == STOOD_STILL:
+            self._record_stall(host, event["since"], event["until"], event["lost_ns"])
+        elif name == "lost":
+            self._monitor.mark_lost(host)
+        elif name == "stored":
+            self._record_stored_state(host, event)
+        elif name == "disk-failed":
+            self._monitor.log(f"{host}: what its server left on the disk is not judged: {event['error']}")
+        elif name != "missed":
+            self._record_event(host, name, event)
+
+    def _record_event(self, host: str, name: str, event: dict[str, Any]) -> None:
+        host_ns = event["host_time"]
+        if name == "stopped":
+            self._order[host].on_stop(host_ns)
+        elif name in ("starved", "recovered"):
+            # Starvation shows only later, so it is dated back; but not to before our first contact with the host.
+            host_ns = max(host_ns, self._injectors[host].clock.first or 0)
+        value = {key: field for key, field in event.items() if key not in ("event", "seq", "host_time", "sent", "wall")}
+        if reason := self._record(host, name, value, HostTime(host_ns), in_order=name != "starved"):
+            self.fail(host, f"the event {name!r} of its injector is not in the history: {reason}")
+
+    def _record_stall(self, host: str, since: int, until: int, lost_ns: int) -> None:
+        """The whole host did not run in this time, whatever its own injector thinks."""
+        self._monitor.log(f"{host} stood still for {lost_ns / 1e9:.1f} s")
+        self._monitor.report(host, "starved", {"late_ns": lost_ns, "stood_still": True}, controller_ns=since)
+        recovered = {"longest_ns": lost_ns, "lasted_ns": until - since, "stood_still": True}
+        self._monitor.report(host, "recovered", recovered, controller_ns=until)
+
+    def _record_stored_state(self, host: str, event: dict[str, Any]) -> None:
+        """The event has a server's files, as they were at `host_time` or later, and before any restart."""
+        lifecycle, running = self._lifecycle, event.get("running", False)
+        assert isinstance(lifecycle, SupportsStoredState)
+        try:
+            files = {
+                path.removeprefix(f"{self._directory}/"): base64.b64decode(content)
+                for path, content in event["files"].items()
+            }
+            if running and isinstance(lifecycle, SupportsLiveStoredState):
+                states = list(lifecycle.parse_changed_files(host, files))
+            else:
+                states = list(lifecycle.parse_state_files(host, files))
+        except Exception as error:  # noqa: BLE001 - a plug-in's parser
+            self.fail(host, f"the parser of {self._run.system}'s state files failed: {describe_unexpected(error)}")
+            return
+        for state in states:
+            if state.group is not None and state.group not in (self._run.groups or {}):
+                continue  # the server has not reported this group yet, so there is nothing to compare with
+            value, at = state.value(self.sid_by_identity), HostTime(event["host_time"])
+            # While the server runs, lines that it wrote earlier may still arrive.
+            if reason := self._record(host, "stored", value, at, in_order=not running):
+                self.fail(host, f"what its server left on the disk is not in the history: {reason}")
+
+    # ---- times -------------------------------------------------------------------------------------------------------
+
+    def _record(self, host: str, f: str, value: Any, at: HostTime, *, in_order: bool = True) -> str:
+        """Record an op of the host, dated by the clock that the server read.  Returns why it cannot be recorded.
+
+        `in_order`: it arrived in the order of its host's clock, which therefore fixes its position among the others.
+        """
+        try:
+            host_ns, error_ns = self._host_time(host, at)
+            controller_ns, error_ns = self._injectors[host].clock.to_controller_time(host_ns, error_ns)
+        except TimeUnknown as error:
+            return str(error)
+        host_time = host_ns if in_order else None
+        if at.host_ns is not None and f != "starved":
+            controller_ns, error_ns = self._order[host].after_disk_reads(controller_ns, error_ns, in_order)
+        controller_ns, error_ns = self._order[host].insert(host_time, controller_ns, error_ns)
+        reason = self._validate(Op(0, 0, host, "info", f, value, host_time, error_ns))
+        if not reason:
+            self._monitor.report(host, f, value, controller_ns=controller_ns, host_time=host_time, error_ns=error_ns)
+        return reason
+
+    def _host_time(self, host: str, at: HostTime) -> tuple[int, int]:
+        """The time on the host's monotonic clock, and its error bound.  Raises TimeUnknown."""
+        if at.host_ns is not None:
+            return at.host_ns, at.error_ns
+        injector = self._injectors[host]
+        if host in self.skewed or at.wall_ns is None:
+            since, until = max(injector.lines_window_ns[0], injector.clock.first or 0), injector.lines_window_ns[1]
+            wall_ns, error_ns = (since + until) // 2, (until - since + 1) // 2 + at.error_ns
+        else:
+            wall_ns, error_ns = injector.wall_clock.to_host_time(at.wall_ns, at.error_ns)
+        host_ns = self._order[host].line_time(wall_ns)
+        return host_ns, error_ns + abs(host_ns - wall_ns)
+
+    def _validate(self, op: Op) -> str:
+        """Why the checkers would reject a history with this op; empty where they would not."""
+        if nests_too_deep(op.value):
+            return f"it nests more than {LEVELS_MAX} levels"
+        try:
+            parse_value(decode(encode(op)), self._run)
+        except (InvalidValue, OverflowError, TypeError, UnicodeEncodeError, *JSON_ERRORS) as problem:
+            return str(problem)
+        return ""
+
+
+def _truncate(text: str) -> str:
+    return text[:LINE_CHARS_MAX].encode("utf-8", "backslashreplace").decode()
+
+
+class ReportOrder:
+    """Keeps one host's reports in order where their times would not: a wall clock may be set back.
+
+    A server writes one line after the other, none after its injector saw it stop, and those of its next process later.
+    """
+
+    def __init__(self) -> None:
+        self._last_line_ns = -TIME_MAX
+        self._stopped_ns: int | None = None
+        self._disk_read_ns = 0
+        self._recent: list[tuple[int, int]] = []
+        """The host's time and ours of the last reports, sorted by both."""
+
+    def insert(self, host_ns: int | None, controller_ns: int, error_ns: int) -> tuple[int, int]:
+        """Our time of a report, moved so that it keeps the order of the host's clock; its error grows by as much.
+
+        Our estimate of that clock changes from report to report.  A server's last lines may come after its `stopped`,
+        and then the history sorts them by our time alone.  Neighbors keep half of their distance, as room for others.
+        """
+        if host_ns is None:
+            return controller_ns, error_ns
+        index, moved_ns = bisect.bisect(self._recent, (host_ns, TIME_MAX)), controller_ns
+        if index > 0:
+            before, at = self._recent[index - 1]
+            moved_ns = max(moved_ns, at + host_ns // 2 - before // 2)
+        if index < len(self._recent):
+            after, at = self._recent[index]
+            moved_ns = min(moved_ns, at + host_ns // 2 - after // 2)
+        if abs(moved_ns - controller_ns) > MOVED_NS_MAX:
+            return controller_ns, error_ns
+        self._recent.insert(index, (host_ns, moved_ns))
+        del self._recent[:-RECENT_REPORTS_MAX]
+        return moved_ns, error_ns + abs(moved_ns - controller_ns)
+
+    def after_disk_reads(self, controller_ns: int, error_ns: int, in_order: bool) -> tuple[int, int]:
+        """Our time, and its error, of what the host's injector saw itself.
+
+        Not `in_order` is a file that it read while the server ran: lines from before may still come, so the history
+        orders it by this time alone.  Whatever the injector saw later comes after it.
+        """
+        late_ns = max(0, self._disk_read_ns - controller_ns)
+        if not in_order:
+            self._disk_read_ns = controller_ns + late_ns
+        return controller_ns + late_ns, error_ns + late_ns
+
+    def line_time(self, host_ns: int) -> int:
+        """The time of the next line, as near to `host_ns` as the order allows."""
+        self._last_line_ns = max(self._last_line_ns, host_ns)
+        if self._stopped_ns is not None:
+            self._last_line_ns = min(self._last_line_ns, self._stopped_ns)
+        return self._last_line_ns
+
+    def on_stop(self, host_ns: int) -> None:
+        """The process was gone then; what it wrote may still come."""
+        self._stopped_ns = host_ns
+
+    def on_start(self) -> None:
+        """The next line is the first one of another process."""
+        if self._stopped_ns is not None:
+            self._last_line_ns = max(self._last_line_ns, self._stopped_ns)
+        self._stopped_ns = None
