@@ -23,6 +23,8 @@ from packaging.requirements import Requirement
 
 from tests.support import ordinary_user
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[1]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 SHORTEST_S = 31

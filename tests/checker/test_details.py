@@ -1,4 +1,4 @@
-"""What could be changed in the checkers unnoticed, until the sample of mutants with seed 2028 (docs/mutation.md)."""
+"""Details of the checkers that mutation testing showed to be untested (docs/mutation.md)."""
 
 from __future__ import annotations
 

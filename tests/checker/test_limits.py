@@ -1,4 +1,4 @@
-"""Limits and rare paths of the checkers that the mutants of seed 2029 changed unnoticed (docs/mutation.md)."""
+"""Limits and rare paths of the checkers that mutation testing showed to be untested (docs/mutation.md)."""
 
 from __future__ import annotations
 

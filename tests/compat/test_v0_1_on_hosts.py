@@ -10,7 +10,7 @@ import pytest
 
 from tests.compat.files import V0_1, history, onethrone, read
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 def test_a_plan_of_0_1_runs_on_hosts_and_means_what_it_meant(tmp_path: Path) -> None:

@@ -221,7 +221,7 @@ def test_a_log_that_fills_up_while_the_server_serves_ends_it_with_10(one: One) -
     """From a callback of a connection: asyncio would drop the connection, and let the server go on."""
     log = one.folder / "log"
     limit_bytes = 1 << 16
-    log.write_bytes(b"." * (limit_bytes - 8192) + b"\n")
+    log.write_bytes(b"." * (limit_bytes - 3000) + b"\n")
     command = [*one.command, "--events", str(one.folder / "events")]
     with (
         open(log, "ab") as file,

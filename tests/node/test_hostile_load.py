@@ -40,6 +40,8 @@ from onethrone.node.wire.messages import (
 from tests.node.client_requests import DEADLINE_S, SESSION_MS, answers, create, request, session
 from tests.support.ensembles import SETTINGS, Servers
 
+pytestmark = pytest.mark.slow
+
 THREE = dict.fromkeys(("n1", "n2", "n3"), "onethrone")
 PATIENT = msgspec.structs.replace(SETTINGS, sync_limit=40)
 """To write 20 MB three times over may take a busy machine more than the 4 s of `SETTINGS`."""

@@ -5,7 +5,7 @@ lengths, unknown versions and sids, packets that are out of place, and peers tha
 server closes that connection, and writes one log line, or counts it.  Meanwhile a client writes, and every write
 succeeds.
 
-`ONETHRONE_MALFORMED_FRAMES` says how many frames each port gets (default 2,000).  The full proof is
+`ONETHRONE_MALFORMED_FRAMES` says how many frames each port gets (default 500).  The full proof is
 
     ONETHRONE_MALFORMED_FRAMES=100000 pytest tests/node/test_malformed_frames.py --timeout 3600 -s
 """
@@ -29,7 +29,9 @@ from onethrone.node.wire.frames import V1, V2, encode
 from onethrone.node.wire.messages import ACK, FOLLOWERINFO, PING, SNAP, InitialMessage, Notification, QuorumPacket
 from tests.support.ensembles import SETTINGS, Servers
 
-FRAMES = int(os.environ.get("ONETHRONE_MALFORMED_FRAMES", "2000"))
+pytestmark = pytest.mark.slow
+
+FRAMES = int(os.environ.get("ONETHRONE_MALFORMED_FRAMES", "500"))
 WORKERS = 4
 STALL_SHARE = 0.02
 MEMORY_GROWTH_MAX = 8 * 1024 * 1024

@@ -6,6 +6,8 @@ import sys
 from pathlib import Path
 from typing import Any, ClassVar
 
+import pytest
+
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.node.config import Config
@@ -45,6 +47,7 @@ class Watched(Server):
         assert isinstance(self.out[-1], Report) or before == after, "a transition is reported"
 
 
+@pytest.mark.slow
 def test_what_happens_in_simulated_runs_is_in_the_table_and_all_of_the_table_happens() -> None:
     Watched.happened.clear()
     Watched.wrong.clear()

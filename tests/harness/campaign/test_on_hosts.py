@@ -14,7 +14,7 @@ from onethrone.checker.verdict import check
 from onethrone.harness.hosts.provision import lab
 from tests.support.campaigns import begin, children, entries, folder_of, kill_all, summary, tally, until
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 PLAN = """
 name = "short"

@@ -37,6 +37,8 @@ from tests.support.campaigns import (
     until,
 )
 
+pytestmark = pytest.mark.slow
+
 KILLS = int(os.environ.get("ONETHRONE_TEST_KILLS", "2"))
 
 

@@ -140,9 +140,7 @@ def test_a_file_is_read_up_to_its_bound_and_not_a_byte_further(tmp_path: Path) -
 @pytest.mark.parametrize("line", [b"\0" * 1000, b"\n" * 1000, b'{"index":0}\n' * 100], ids=["nul", "empty", "same"])
 def test_a_small_file_that_unpacks_to_gigabytes_is_refused(tmp_path: Path, line: bytes) -> None:
     path = tmp_path / "history.jsonl.gz"
-    with gzip.open(path, "wb", compresslevel=9) as file:
-        for _ in range(2000):
-            file.write(line * 1000)
+    path.write_bytes(gzip.compress(line * 1000) * 2000)  # a file of gzip may have many members
     assert path.stat().st_size < 10 << 20
     done = called("check", path, deadline_s=60)
     assert done.returncode == 254

@@ -18,7 +18,7 @@ from onethrone.harness.plan.hosts import HostsPlan
 from onethrone.harness.runs import consent
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 RUNS = "/var/lib/onethrone"
 LOST, OLD, YOUNG = (f"{name}-20261225T120000Z" for name in ("lost", "old", "young"))

@@ -26,7 +26,7 @@ from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 from tests.support import sudoers
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 NAMES = ("n1", "n2", "n3")

@@ -23,7 +23,7 @@ from tests.support.deadlines import stopped
 from tests.support.injectors import DIRECTORY, wait_for
 from tests.support.sshd import Sshd
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 def test_a_slow_host_has_more_time_for_each_step_and_the_same_lease() -> None:

@@ -23,7 +23,7 @@ from onethrone.harness.hosts.provision.lab import Lab
 from tests.support.ending import until_it_ends
 from tests.support.paths import SCHEDULES
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 SCHEDULE = SCHEDULES / "one-cut.json"

@@ -65,6 +65,7 @@ def test_a_run_that_cannot_begin_is_refused_in_one_sentence_and_leaves_no_folder
     assert not list(results.glob("onethrone/*"))
 
 
+@pytest.mark.slow
 def test_a_run_whose_disk_fills_up_is_judged_by_what_was_recorded(disk: Callable[[str], Path]) -> None:
     results = disk("80k")
     ended = run(results)

@@ -21,7 +21,7 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.injectors import wait_for
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 # It repeats itself all the time, so a line comes while the run is still attaching.
 TOY = """

@@ -123,6 +123,7 @@ def broken(run: Path) -> set[str]:
     return {result.name for result in check(run).results if result.valid is False}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "schedule", "promise"),
     [
@@ -136,6 +137,7 @@ def test_a_planted_bug_is_found_and_the_promise_that_it_breaks_is_named(
     assert promise in broken(run_with(bug, schedule, tmp_path))
 
 
+@pytest.mark.slow
 def test_a_failure_on_hosts_is_repeated_from_its_journals_shrunk_and_kept_as_a_test(
     failing: Path, tmp_path: Path
 ) -> None:
@@ -166,6 +168,7 @@ def test_a_failure_on_hosts_is_repeated_from_its_journals_shrunk_and_kept_as_a_t
     assert correct.returncode == 0, correct.stdout + correct.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("schedule", ["kill-all.json", "isolate-leader.json"])
 def test_the_correct_server_breaks_nothing_under_the_schedules_that_show_the_bugs(
     schedule: str, tmp_path: Path
@@ -185,6 +188,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
         yield made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_run_that_is_interrupted_leaves_the_hosts_as_it_found_them_and_judges_what_it_saw(
     lab: Lab, tmp_path: Path, number: signal.Signals
@@ -235,6 +239,7 @@ def test_a_bad_schedule_is_refused_before_anything_is_done_to_a_host(tmp_path: P
     assert not (tmp_path / "results").exists()
 
 
+@pytest.mark.slow
 def test_a_disk_that_fills_up_ends_the_run_with_a_clear_error_and_clean_hosts(lab: Lab, tmp_path: Path) -> None:
     small = tmp_path / "small"
     small.mkdir()
@@ -257,7 +262,8 @@ def test_a_disk_that_fills_up_ends_the_run_with_a_clear_error_and_clean_hosts(la
 # ---- nothing grows -------------------------------------------------------------------------------------------------
 
 
-def test_no_thread_descriptor_or_process_is_added_per_fault(minute: Path, lab: Lab, tmp_path: Path) -> None:
+@pytest.mark.slow
+def test_no_thread_descriptor_or_process_is_added_per_fault(lab: Lab, tmp_path: Path) -> None:
     """Counted from outside while a run goes on: after its first faults, and after many more."""
     many = [
         {"id": f"f{n}", "kind": kind, "at_s": 1.0 + 0.5 * n, "for_s": 0.3, "targets": "random"}

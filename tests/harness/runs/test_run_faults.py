@@ -10,7 +10,7 @@ from onethrone.checker.history import read
 from tests.support.lab_runs import onethrone, run_of
 from tests.support.paths import SCHEDULES
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 def test_restarts_full_disks_and_a_leader_that_is_asked_to_go_are_carried_out_and_break_nothing(tmp_path: Path) -> None:

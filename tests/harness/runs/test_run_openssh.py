@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 HOSTS = ["n1", "n2", "n3"]

@@ -39,6 +39,7 @@ def say(hosts: Ensemble, event: str) -> None:
     hosts.sh("n1", f"echo {event} >> {EVENTS}")
 
 
+@pytest.mark.slow
 def test_a_server_is_killed_as_it_accepts_an_epoch_and_an_event_that_does_not_come_is_no_fault(tmp_path: Path) -> None:
     ended = onethrone("run", "--hosts", "lab:3", "--schedule", SCHEDULES / "triggers.json", "--results", tmp_path)
     assert ended.returncode in (0, 2), ended.stdout + ended.stderr  # the acts are short

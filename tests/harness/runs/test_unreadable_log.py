@@ -10,7 +10,7 @@ from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from tests.support.lab_runs import onethrone
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 SYSTEM = r"""
 detect_s = 1.0

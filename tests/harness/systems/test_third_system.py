@@ -13,7 +13,7 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.harness.systems.runs import run
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 NAME = "tests.toys.claimant:Claimant"
 

@@ -11,7 +11,7 @@ import pytest
 from onethrone.checker.history import read
 from tests.support.terminal import Terminal
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 RUN = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "run", "--hosts", "lab:3", "--seed", "7"]
 

@@ -28,7 +28,7 @@ from tests.support.lab_runs import faults, run_of, until
 from tests.support.sandbox import DEADLINE_S, NEEDS_ROOT, Sandbox, output_of, sandbox
 from tests.support.sudoers import NOISY, RULE, USER
 
-pytestmark = [pytest.mark.lab, NEEDS_ROOT]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, NEEDS_ROOT]
 
 HOSTS = ("n1", "n2", "n3")
 GRACE_S = 10

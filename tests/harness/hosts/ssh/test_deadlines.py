@@ -23,6 +23,8 @@ from tests.support.deadlines import DEADLINE_S, SLACK_S, returns_within, runs, s
 from tests.support.paths import ROOT
 from tests.support.sshd import Sshd
 
+pytestmark = pytest.mark.slow
+
 
 def send_much(process: RemoteProcess) -> None:
     for _ in range(1000):
