@@ -1,1 +1,1 @@
-"""What goes wrong: faults as data, schedules of faults, and the injector that carries them out on a host."""
+"""What goes wrong: faults as data, schedules of faults, and the injector that applies them on a host."""

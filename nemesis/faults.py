@@ -1,11 +1,11 @@
 """Faults as data: what goes wrong, to whom, from when to when.
 
-The model.  A `Fault` is a line of a schedule.  It names a kind of the registry (`KINDS`), its targets by a word
+The model.  A `Fault` is a line of a schedule.  It names a kind of the registry (`KINDS`), its targets symbolically
 (`nemesis.targets`), for faults of the network a shape (`nemesis.grudges`), when it starts, how long it lasts, and the
 kind's own parameters.  It holds no host names: `resolve` makes a `Resolved` of it when it is due.
 
 A `Resolved` fault says exactly which servers and links it touches.  It goes into the history before anything is sent.
-The injectors carry out its `orders`, the simulator's world carries out the same fault (`harness.simulator.fault_models`),
+The injectors execute its `requests`, the simulator applies the same fault (`harness.simulator.fault_models`),
 and its `effects` tell a checker, without knowledge of the kind, what the fault takes from whom:
 
     {"down": [hosts]}           the server does not run
@@ -17,10 +17,10 @@ and its `effects` tell a checker, without knowledge of the kind, what the fault 
 
 The rules:
 
-1.  A fault that is `for_s` None lasts until the end's second act heals everything.
+1.  A fault that is `for_s` None is permanent: it lasts until full recovery begins.
 2.  A kind may need a capability of the hosts (`Kind.needs`).  A schedule with a fault that a host cannot do is refused
     before the run, with the reason; it is never recorded as done.
-3.  Two faults may hold the same server or link.  What they take is given back when the last of them is over.
+3.  Two faults may hold the same server or link.  It is released when the last of them is over.
 4.  Everything that depends on the kind is in the kind's own file (`nemesis.kinds`).
 5.  A fault may wait for an event instead of a time (`when`).  `nemesis.scheduler` says what happens then.
 
@@ -41,7 +41,7 @@ import msgspec
 
 from onethrone.nemesis import grudges, targets
 from onethrone.nemesis.kinds.base import Effects, Fault, FaultError, Kind, Param, Request, When
-from onethrone.nemesis.kinds.clock import BentClock
+from onethrone.nemesis.kinds.clock import ServerClockFault
 from onethrone.nemesis.kinds.cold_start import ColdStart
 from onethrone.nemesis.kinds.corrupt import Corrupt
 from onethrone.nemesis.kinds.delay import Delay
@@ -53,7 +53,7 @@ from onethrone.nemesis.kinds.duplicate import Duplicate
 from onethrone.nemesis.kinds.flap import Flap
 from onethrone.nemesis.kinds.freeze import Freeze
 from onethrone.nemesis.kinds.hold import Hold
-from onethrone.nemesis.kinds.host_clock import HostClockShifted
+from onethrone.nemesis.kinds.host_clock import HostClockFault
 from onethrone.nemesis.kinds.host_kill import HostKill
 from onethrone.nemesis.kinds.kill import Kill
 from onethrone.nemesis.kinds.loss import PacketLoss
@@ -64,7 +64,7 @@ from onethrone.nemesis.kinds.rate import Rate
 from onethrone.nemesis.kinds.reorder import Reorder
 from onethrone.nemesis.kinds.rolling_restart import RollingRestart
 from onethrone.nemesis.kinds.slow import Slow
-from onethrone.nemesis.kinds.step_down import LeaderStepsDown
+from onethrone.nemesis.kinds.step_down import StepDown
 from onethrone.nemesis.kinds.stop import Stop
 from onethrone.nemesis.targets import View
 
@@ -94,7 +94,7 @@ WHEN_FIELDS = {
     "within_s": "seconds from `at_s` in which the event has to come",
 }
 WHEN_BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10_000), "within_s": (0.001, 60)}
-"""The checkers put ops in order that are up to two minutes late, and an event may be heard of that late."""
+"""The checkers put ops in order that are up to two minutes late, and an event may be received that late."""
 
 KINDS: dict[str, Kind] = {}
 """The registry, in the order in which kinds were registered.  What a seed draws depends on the order."""
@@ -108,8 +108,8 @@ def register(kind: Kind) -> None:
 
 
 for _kind in (Partition(), Flap(), PacketLoss(), Rate(), Slow(), Delay(), Reorder(), Duplicate(), Corrupt(),
-              Kill(), Stop(), HostKill(), Pause(), BentClock(), ColdStart(), RollingRestart(), Hold(),
-              DiskFull(), LeaderStepsDown(), Freeze(), PowerCut(), HostClockShifted(),
+              Kill(), Stop(), HostKill(), Pause(), ServerClockFault(), ColdStart(), RollingRestart(), Hold(),
+              DiskFull(), StepDown(), Freeze(), PowerCut(), HostClockFault(),
               DiskSlow(), DiskFailing(), DiskLying()):  # fmt: skip
     register(_kind)
 
@@ -122,10 +122,10 @@ def default_kinds() -> list[str]:
 def conflicts(kinds: Collection[str]) -> list[str]:
     """Why faults of these kinds cannot be in one run on hosts; empty if they can."""
     return [
-        f"{kind} and {other} cannot be in one run: {why}"
+        f"{kind} and {other} cannot be in one run: {reason}"
         for kind in kinds
         if kind in KINDS
-        for other, why in KINDS[kind].conflicts.items()
+        for other, reason in KINDS[kind].conflicts.items()
         if other in kinds
     ]
 
@@ -134,7 +134,7 @@ class Resolved(msgspec.Struct, frozen=True):
     """A fault that is due: the servers and links are known.
 
     `hosts` are those that are hit, in the order of their sids; `targets` those that the fault was aimed at, and
-    `reason` how the word became these; `grudge` is the links that are cut or degraded.
+    `reason` how the target resolved to these; `grudge` is the links that are cut or degraded.
     """
 
     fault: Fault
@@ -177,11 +177,11 @@ class Resolved(msgspec.Struct, frozen=True):
         return self.kind.requests(self.fault, self.hosts, self.grudge, addresses)
 
     def undo(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Request]:
-        """The requests that take the fault back, to the same hosts, for whoever carried it out."""
+        """The requests that undo the fault, addressed like those that started it."""
         undo: Request = {"do": "undo", "fault": self.fault.id}
         return {
-            host: undo | ({"by": order["by"]} if "by" in order else {})
-            for host, order in self.requests(addresses).items()
+            host: undo | ({"by": request["by"]} if "by" in request else {})
+            for host, request in self.requests(addresses).items()
         }
 
 
@@ -195,7 +195,7 @@ def check(fault: Fault) -> None:
     if not 0 <= fault.at_s < 1e7:
         raise FaultError("at_s", f"{fault.at_s:g} is not a time since the beginning, in seconds")
     if fault.for_s is not None and not 0 < fault.for_s < 1e7:
-        raise FaultError("for_s", f"{fault.for_s:g} is not a length of time, in seconds (null is: to the second act)")
+        raise FaultError("for_s", f"{fault.for_s:g} is not a length of time, in seconds (null is permanent)")
     if fault.targets and fault.targets not in targets.TARGETS:
         raise FaultError("targets", f"there is no target {fault.targets!r}; there are: {', '.join(targets.TARGETS)}")
     if kind.shaped and fault.shape not in grudges.SHAPES:
@@ -216,12 +216,12 @@ def check(fault: Fault) -> None:
 
 
 def _check_when(when: When) -> None:
-    """Which events there are is for the system under test to say."""
-    watched = [word for word in targets.TARGETS if word != targets.REPORTER]
+    """Which events there are depends on the system under test."""
+    watchable = [target for target in targets.TARGETS if target != targets.REPORTER]
     if not when.event:
         raise FaultError("when.event", "it is empty; it names an event of the system under test")
-    if when.server and when.server not in watched:
-        raise FaultError("when.server", f"there is no target {when.server!r}; there are: {', '.join(watched)}")
+    if when.server and when.server not in watchable:
+        raise FaultError("when.server", f"there is no target {when.server!r}; there are: {', '.join(watchable)}")
     for name, (low, high) in WHEN_BOUNDS.items():
         if not low <= getattr(when, name) <= high:
             raise FaultError(f"when.{name}", f"{getattr(when, name):g} is not from {low:g} to {high:g}")
@@ -250,12 +250,12 @@ def resolve(fault: Fault, view: View, seed: int) -> Resolved:
     hosts, reason = targets.pick(fault.targets, view, rng)
     if not KINDS[fault.kind].shaped:
         return Resolved(fault, hosts, hosts, reason)
-    cut = grudges.links(fault.shape, view.servers, hosts, rng)
-    return Resolved(fault, _acting(cut, view.servers), hosts, reason, cut)
+    links = grudges.links(fault.shape, view.servers, hosts, rng)
+    return Resolved(fault, _acting(links, view.servers), hosts, reason, links)
 
 
-def _acting(cut: Mapping[str, Sequence[str]], servers: Sequence[str]) -> tuple[str, ...]:
-    return tuple(server for server in servers if server in cut)
+def _acting(links: Mapping[str, Sequence[str]], servers: Sequence[str]) -> tuple[str, ...]:
+    return tuple(server for server in servers if server in links)
 
 
 # ---- the catalogue as a page -----------------------------------------------------------------------------------------
@@ -277,8 +277,8 @@ def catalogue() -> str:
     for kind in KINDS.values():
         params = "; ".join(f"`{name}`: {_bounds(param)}" for name, param in kind.params.items())
         lines.append(f"| `{kind.name}` | {kind.doc} | {kind.needs or '-'} | {kind.effect} | {params or '-'} |")
-    lines += ["", "## Targets", "", "| word | whom |", "|---|---|"]
-    lines += [f"| `{word}` | {_first_line(choice)} |" for word, choice in targets.TARGETS.items()]
+    lines += ["", "## Targets", "", "| target | which servers |", "|---|---|"]
+    lines += [f"| `{target}` | {_first_line(choice)} |" for target, choice in targets.TARGETS.items()]
     lines += ["", "## Shapes", "", "| shape | which links |", "|---|---|"]
     lines += [f"| `{name}` | {_first_line(shape)} |" for name, shape in grudges.SHAPES.items()]
     lines += [
@@ -288,11 +288,11 @@ def catalogue() -> str:
         "A fault with `when` waits for an event from its `at_s` on: see [triggers](triggers.md).",
     ]
     lines += ["", "| field of `when` | meaning |", "|---|---|"]
-    lines += [f"| `{name}` | {doc}{_from_to(name)} |" for name, doc in WHEN_FIELDS.items()]
+    lines += [f"| `{name}` | {doc}{_when_bounds(name)} |" for name, doc in WHEN_FIELDS.items()]
     return "\n".join(lines) + "\n"
 
 
-def _from_to(name: str) -> str:
+def _when_bounds(name: str) -> str:
     low, high = WHEN_BOUNDS.get(name, (0, 0))
     return f" ({low:g} to {high:g}; default {msgspec.structs.asdict(When(''))[name]:g})" if high else ""
 

@@ -1,4 +1,4 @@
-"""Hosts and links in words, for what people read about a fault."""
+"""Hosts, links and triggers as text, for messages and reports."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ def join_names(names: list[str]) -> str:
 
 def describe_trigger(trigger: Mapping[str, Any], hosts: list[str], late_ms: object) -> str:
     """Which event a fault of these hosts waited for: 'when it reports "elected" (2.1 ms later)'."""
-    who = "it" if hosts == [trigger.get("server")] else trigger.get("server")
+    subject = "it" if hosts == [trigger.get("server")] else trigger.get("server")
     late = f" ({late_ms:.1f} ms later)" if isinstance(late_ms, int | float) and late_ms else ""
-    return f'when {who} reports "{trigger.get("event")}"{late}'
+    return f'when {subject} reports "{trigger.get("event")}"{late}'
 
 
 def describe_links(grudge: Mapping[str, Any]) -> str:
     """The links of a grudge, with the verb: by the one server that all of them share, if there is one."""
     edges = {(a, str(b)) for a, others in grudge.items() for b in others}
     names = sorted({name for edge in edges for name in edge})
-    for one in names:
-        others = [name for name in names if name != one]
-        if all(one in edge for edge in edges):
-            if edges == {(one, b) for b in others} | {(b, one) for b in others}:
-                return f"the links between {one} and {join_names(others)} are"
-            if edges == {(one, b) for b in others}:
-                return f"the links from {join_names(others)} to {one} are"
-            if edges == {(b, one) for b in others}:
-                return f"the links from {one} to {join_names(others)} are"
+    for hub in names:
+        others = [name for name in names if name != hub]
+        if all(hub in edge for edge in edges):
+            if edges == {(hub, b) for b in others} | {(b, hub) for b in others}:
+                return f"the links between {hub} and {join_names(others)} are"
+            if edges == {(hub, b) for b in others}:
+                return f"the links from {join_names(others)} to {hub} are"
+            if edges == {(b, hub) for b in others}:
+                return f"the links from {hub} to {join_names(others)} are"
     return f"{len(edges)} links between {join_names(names)} are"

@@ -1,7 +1,7 @@
 """Partitions as directed graphs: who drops whose packets.
 
 The model.  A *grudge* is a directed graph over the servers.  An edge a -> b says that a drops what comes from b: b's
-packets leave b, and die at a.  Nothing is said of the other direction, so a one-way cut is one edge, a whole cut is
+packets leave b, and die at a.  The other direction is independent, so a one-way cut is one edge, a whole cut is
 two, and a grudge with edges both ways between two halves is the partition everybody thinks of.
 
 The rules:
@@ -55,9 +55,9 @@ def grudge(servers: Iterable[str], drops: Iterable[tuple[str, str]] = ()) -> Gru
 
 
 def complete(servers: Iterable[str], parts: Iterable[Iterable[str]]) -> Grudge:
-    """Servers hear those of their own part, and nobody else.  The parts are disjoint."""
+    """Packets pass within each part, and not between parts.  The parts are disjoint."""
     sides = [list(part) for part in parts]
-    pairs = ((a, b) for one in sides for other in sides if one is not other for a in one for b in other)
+    pairs = ((a, b) for side in sides for other in sides if side is not other for a in side for b in other)
     return grudge(servers, pairs)
 
 
@@ -82,8 +82,8 @@ def from_dict(servers: Iterable[str], drops: Mapping[str, Iterable[str]]) -> Gru
     return grudge(servers, ((a, b) for a, others in drops.items() for b in others))
 
 
-def talk(graph: Grudge) -> nx.Graph[str]:
-    """The undirected graph of the pairs that hear each other both ways: what TCP needs."""
+def connected_pairs(graph: Grudge) -> nx.Graph[str]:
+    """The undirected graph of the pairs that can reach each other both ways: what TCP needs."""
     import networkx as nx
 
     pairs: nx.Graph[str] = nx.Graph()
@@ -108,7 +108,7 @@ def halves(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) ->
 
 
 def isolate(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Each chosen server is cut off from every other, in both directions; the rest hear each other."""
+    """Each chosen server is cut off from every other, in both directions; the rest stay connected."""
     rest = [server for server in servers if server not in chosen]
     return complete(servers, [*([server] for server in chosen), rest])
 
@@ -120,7 +120,7 @@ def split(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> 
 
 
 def bridge(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Two halves that do not hear each other, and the first chosen server (or a random one), which hears all."""
+    """Two halves that cannot reach each other, and the first chosen server (or a random one), which reaches all."""
     middle = chosen[0] if chosen else rng.choice(list(servers))
     others = [server for server in servers if server != middle]
     rng.shuffle(others)
@@ -129,38 +129,40 @@ def bridge(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) ->
 
 
 def majorities_ring(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Every server hears a majority, and no two servers hear the same one.
+    """Every server receives from a majority, and no two servers from the same one.
 
-    The servers stand on a ring, and each hears its nearest on either side.  Where a majority would need an odd number
-    of others, one more is kept on the far side, so that links stay mutual; of three servers, where that would leave
-    nothing cut, each hears its next one only.
+    The servers stand on a ring, and each receives from its nearest on either side.  Where a majority would need an odd
+    number of others, one more is kept on the far side, so that links stay mutual; of three servers, where that would
+    leave nothing cut, each receives from its next one only.
     """
     ring = list(servers)
     rng.shuffle(ring)
     count = len(ring)
     others = count // 2  # beside itself, to make a majority
     near = others // 2
-    heard: list[tuple[str, str]] = []
+    open_links: list[tuple[str, str]] = []
     for index, server in enumerate(ring):
         steps = [step for reach in range(1, near + 1) for step in (reach, -reach)]
         if others % 2:
             steps += [near + 1, -(near + 1)] if others + 1 < count - 1 else [near + 1]
-        heard += [(server, ring[(index + step) % count]) for step in steps if ring[(index + step) % count] != server]
-    return invert(grudge(servers, heard))
+        open_links += [
+            (server, ring[(index + step) % count]) for step in steps if ring[(index + step) % count] != server
+        ]
+    return invert(grudge(servers, open_links))
 
 
 def deaf(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """One-way: the chosen servers hear nobody else, but everybody hears them."""
+    """One-way: the chosen servers receive nothing, but their own packets arrive."""
     return grudge(servers, ((a, b) for a in chosen for b in servers if a != b))
 
 
 def mute(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """One-way: nobody hears the chosen servers, but they hear everybody."""
+    """One-way: the packets of the chosen servers are dropped, but they still receive."""
     return reverse(deaf(servers, chosen, rng))
 
 
 def one_way(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """One-way, on one link: a random other server does not hear the first chosen one; all else is heard."""
+    """One-way, on one link: a random other server drops the packets of the first chosen one."""
     server, other = _pair(servers, chosen, rng)
     return grudge(servers, [(other, server)])
 
@@ -172,7 +174,7 @@ def link(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> G
 
 
 def shatter(servers: Sequence[str], chosen: Sequence[str], rng: random.Random) -> Grudge:
-    """Nobody hears anybody: every link, in both directions."""
+    """Every link, in both directions."""
     return complete(servers, ([server] for server in servers))
 
 
@@ -196,13 +198,14 @@ AIMED = ("isolate", "split", "deaf", "mute")
 def links(shape: str, servers: tuple[str, ...], chosen: tuple[str, ...], rng: random.Random) -> dict[str, list[str]]:
     """The grudge of the shape with this name, as plain data."""
     if shape in AIMED or shape == "shatter":
-        return {server: [*drops] for server, drops in _undrawn(shape, servers, chosen).items()}
+        return {server: [*drops] for server, drops in _cached_links(shape, servers, chosen).items()}
     return to_dict(SHAPES[shape](servers, chosen, rng))
 
 
 @lru_cache(256)
-def _undrawn(shape: str, servers: tuple[str, ...], chosen: tuple[str, ...]) -> dict[str, list[str]]:
-    """Of a shape that draws nothing.  Simulated runs ask for the same few again and again, and graphs are slow."""
+def _cached_links(shape: str, servers: tuple[str, ...], chosen: tuple[str, ...]) -> dict[str, list[str]]:
+    """The links of a shape without randomness.  Simulated runs ask for the same few again and again, and graphs are
+    slow."""
     return to_dict(SHAPES[shape](servers, chosen, random.Random(0)))
 
 

@@ -1,6 +1,7 @@
 """Limits on what faults may hit: hosts that are never touched, and how many servers may be broken at once.
 
-The model.  A schedule names its targets by words, so nobody knows before a run whom it will hit.  So limits hold twice:
+The model.  A schedule names its targets symbolically, so nobody knows before a run whom it will hit.  So limits hold
+twice:
 
     within(schedule, ...)     before the run: which faults cannot keep to the limits, whoever leads
     Limits.refuse(...)        when a fault is due and its servers are known (`nemesis.scheduler`)
@@ -9,9 +10,9 @@ The rules:
 
 1.  On a host that is `never` to be hit, nothing is done at all: no signal, and no rule of the network either.  Where
     another server is to be cut off in both directions, its peers drop its packets, so that takes all of them.
-2.  A server is *broken* while a fault takes anything from it: it is down, paused, or cut off, its clock is bent, its
-    disk is full, its links are poor.  Of links, the fewest servers count that have a part in all of them, or about so
-    many: more, if in doubt.
+2.  A server is *broken* while a fault takes anything from it: it is down, paused, or cut off, its clock is skewed, its
+    disk is full, its links are poor.  Of links, the fewest servers count that have a part in all of them, or a few
+    more: the count is greedy.
 3.  A server that does not serve counts as well (`View.absent`): one that has not rejoined after a fault, and one that
     failed by itself.  During an election that a fault in force has caused, those that served until then do not count.
 4.  Limits from several sources combine to the stricter of each.
@@ -46,8 +47,8 @@ class Limits(msgspec.Struct, frozen=True):
     """Hosts on which nothing is done."""
 
     def combined(self, other: Limits) -> Limits:
-        """The limits that keep both: the lower maximum, and every host that either spares."""
-        maxima = [most for most in (self.max_down, other.max_down) if most is not None]
+        """The limits that keep both: the lower maximum, and every host that either protects."""
+        maxima = [maximum for maximum in (self.max_down, other.max_down) if maximum is not None]
         return Limits(min(maxima) if maxima else None, tuple(dict.fromkeys([*self.never, *other.never])))
 
     def refuse(self, hosts: Collection[str], effects: Effects, down: Collection[str] = ()) -> str:
@@ -59,11 +60,11 @@ class Limits(msgspec.Struct, frozen=True):
             return f"{join_names(protected)} may never be hit"
         if self.max_down is None or not (hit := broken(effects)):
             return ""
-        together = sorted(hit.union(down))
-        if len(together) <= self.max_down:
+        all_broken = sorted(hit.union(down))
+        if len(all_broken) <= self.max_down:
             return ""
-        most = f"{self.max_down} server{'' if self.max_down == 1 else 's'}"
-        return f"{join_names(together)} would be broken at the same time, and at most {most} may be"
+        maximum = f"{self.max_down} server{'' if self.max_down == 1 else 's'}"
+        return f"{join_names(all_broken)} would be broken at the same time, and at most {maximum} may be"
 
 
 NO_LIMITS = Limits()
@@ -74,11 +75,11 @@ def broken(effects: Effects) -> set[str]:
     hit: set[str] = set()
     links: set[frozenset[str]] = set()
     for effect in effects:
-        for what in effect.values():
-            if isinstance(what, Mapping):
-                links |= {frozenset((a, b)) for a, others in what.items() for b in others}
+        for value in effect.values():
+            if isinstance(value, Mapping):
+                links |= {frozenset((a, b)) for a, others in value.items() for b in others}
             else:
-                hit |= set(what)
+                hit |= set(value)
     while links := {link for link in links if not link & hit}:
         ends = Counter(server for link in sorted(map(sorted, links)) for server in link)
         hit.add(ends.most_common(1)[0][0])
@@ -97,37 +98,39 @@ class _LimitedPart(NamedTuple):
 def within(schedule: Schedule, limits: Limits, servers: Sequence[str]) -> tuple[Schedule, dict[str, str]]:
     """The schedule less the faults that cannot keep to the limits, whoever leads; and by their ids, why not.
 
-    Faults that last until the second act come first: without one, the first act shows nothing.
+    Permanent faults come first: without one, majority recovery shows nothing.
     """
     free = [server for server in servers if server not in limits.never]
-    someone = free[0] if free else None
-    view = View(tuple(servers), leader=someone, reporter=someone, protected=frozenset(limits.never))
-    kept: list[_LimitedPart] = []
+    leader = free[0] if free else None
+    view = View(tuple(servers), leader=leader, reporter=leader, protected=frozenset(limits.never))
+    accepted: list[_LimitedPart] = []
     refused: dict[str, str] = {}
     for fault in sorted(schedule.faults, key=lambda fault: (fault.for_s is not None, fault.at_s)):
-        parts = [_stretch(part, schedule, view) for part in KINDS[fault.kind].parts(fault, len(servers))]
-        why = next(filter(None, (_refused(part, [*kept, *parts], limits, len(view.servers)) for part in parts)), "")
-        if why:
-            refused[fault.id] = why
+        parts = [_resolve_part(part, schedule, view) for part in KINDS[fault.kind].parts(fault, len(servers))]
+        reason = next(
+            filter(None, (_refusal(part, [*accepted, *parts], limits, len(view.servers)) for part in parts)), ""
+        )
+        if reason:
+            refused[fault.id] = reason
         else:
-            kept += parts
+            accepted += parts
     faults = tuple(fault for fault in schedule.faults if fault.id not in refused)
     return msgspec.structs.replace(schedule, faults=faults), refused
 
 
-def _stretch(part: Fault, schedule: Schedule, view: View) -> _LimitedPart:
+def _resolve_part(part: Fault, schedule: Schedule, view: View) -> _LimitedPart:
     resolved = resolve(part, view, schedule.seed)
     return _LimitedPart(part.at_s, schedule.end_s(part), resolved.acting, resolved.effects)
 
 
-def _refused(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, servers: int) -> str:
+def _refusal(part: _LimitedPart, others: Sequence[_LimitedPart], limits: Limits, servers: int) -> str:
     """Why this part cannot keep to the limits.  Two faults of "the leader" may hit two servers, so each counts."""
     if not part.hosts:
         return "there is nobody else whom it could hit"
-    if why := limits.refuse(part.hosts, part.effects):
-        return why
-    beside = [one for one in others if one.begin_s < part.end_s and part.begin_s < one.end_s]
-    count = min(servers, sum(len(broken(one.effects)) for one in beside))
+    if reason := limits.refuse(part.hosts, part.effects):
+        return reason
+    overlapping = [other for other in others if other.begin_s < part.end_s and part.begin_s < other.end_s]
+    count = min(servers, sum(len(broken(other.effects)) for other in overlapping))
     if limits.max_down is None or not broken(part.effects) or count <= limits.max_down:
         return ""
     return f"with the faults beside it, {count} servers might be broken at the same time"

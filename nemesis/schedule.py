@@ -3,17 +3,17 @@
 The model.  A run's time is cut into four phases:
 
     0 ------ calm_s ------------------ majority_at_s ------------ everyone_at_s ------------ duration_s
-       calm             storm              act one: majority          act two: everyone
+       warm-up          storm              majority recovery          full recovery
 
-Nothing happens in the calm.  The storm is a row of faults that overlap.  At its end some servers break for good (a
-fault whose `for_s` is None).  Everything else is healed at `majority_at_s`, and the majority that is left must converge
-in act one.  At `everyone_at_s` the rest is healed, and everybody must converge in act two.
+Nothing happens during the warm-up.  The storm is a series of overlapping faults.  At its end some servers get a
+permanent fault (one whose `for_s` is None).  Everything else is healed at `majority_at_s`, and the remaining majority
+must converge.  At `everyone_at_s` the rest is healed, and all servers must converge.
 
 The rules of every schedule:
 
-1.  A fault that is not for good is over at `majority_at_s`; one that is for good is over at `everyone_at_s`.
+1.  A permanent fault is over at `everyone_at_s`; every other fault by `majority_at_s`.
 2.  Ids are unique.  Faults stand in the order of their starts.
-3.  A schedule holds words for its targets, no host names: it fits any ensemble, on hosts or simulated.
+3.  A schedule holds symbolic targets, not host names: it fits any ensemble, on hosts or simulated.
 
 A file is JSON, one fault a line:
 
@@ -59,7 +59,7 @@ class ScheduleError(ValueError):
 
 
 class TooShort(ScheduleError):
-    """The requested length leaves no room for a storm and the two acts."""
+    """The requested length leaves no room for a storm and the two recovery phases."""
 
 
 class Step(NamedTuple):
@@ -116,17 +116,17 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
         `capabilities` are by host and capability what its injector found: "" where it is able, otherwise the reason.
         """
-        refused = []
+        refusals = []
         for kind in dict.fromkeys(fault.kind for fault in self.faults):
             needs = KINDS[kind].needs
             hosts: dict[str, list[str]] = {}
-            for host, able in capabilities.items():
-                reason = able.get(needs, f"its injector knows nothing of {needs}") if needs else ""
+            for host, capable in capabilities.items():
+                reason = capable.get(needs, f"its injector knows nothing of {needs}") if needs else ""
                 if reason:
                     hosts.setdefault(reason, []).append(host)
             ids = ", ".join(fault.id for fault in self.faults if fault.kind == kind)
-            refused += [f"{', '.join(named)} cannot do {kind} ({ids}): {reason}" for reason, named in hosts.items()]
-        return refused
+            refusals += [f"{', '.join(names)} cannot do {kind} ({ids}): {reason}" for reason, names in hosts.items()]
+        return refusals
 
     def to_json(self) -> str:
         """The file's text."""
@@ -174,34 +174,34 @@ def parse(text: bytes | str, where: str = "schedule") -> Schedule:
     except msgspec.ValidationError as error:
         raise ScheduleError(f"{where}: {error}") from None
     except UnicodeEncodeError:
-        raise ScheduleError(f"{where}: {_HALF}") from None
+        raise ScheduleError(f"{where}: {_LONE_SURROGATE}") from None
     schedule = msgspec.structs.replace(schedule, faults=tuple(sorted(faults, key=lambda fault: fault.at_s)))
     _check(schedule, where)
     return schedule
 
 
-_HALF = "a text in it has half of a character, such as \\ud800 alone"
+_LONE_SURROGATE = "a text in it has half of a character, such as \\ud800 alone"
 
 
 def _fault(record: object, index: int, where: str) -> Fault:
     name = record.get("id") if isinstance(record, dict) else None
-    here = f"{where}: faults[{index}]" + (f" ({name})" if name else "")
+    location = f"{where}: faults[{index}]" + (f" ({name})" if name else "")
     try:
         fault = msgspec.convert(record, Fault)
         check(fault)
     except msgspec.ValidationError as error:
-        raise ScheduleError(f"{here}: {error}") from None
+        raise ScheduleError(f"{location}: {error}") from None
     except UnicodeEncodeError:
-        raise ScheduleError(f"{where}: faults[{index}]: {_HALF}") from None
+        raise ScheduleError(f"{where}: faults[{index}]: {_LONE_SURROGATE}") from None
     except FaultError as error:
-        raise ScheduleError(f"{here}: {error.field}: {error}") from None
+        raise ScheduleError(f"{location}: {error.field}: {error}") from None
     return fault
 
 
 def _check(schedule: Schedule, where: str) -> None:
-    _within(schedule.seed, 0, SEED_MAX, f"{where}: seed")
-    _within(schedule.servers, SERVERS_MIN, SERVERS_MAX, f"{where}: servers")
-    _within(schedule.duration_s, 0, DURATION_MAX_S, f"{where}: duration_s")
+    _check_range(schedule.seed, 0, SEED_MAX, f"{where}: seed")
+    _check_range(schedule.servers, SERVERS_MIN, SERVERS_MAX, f"{where}: servers")
+    _check_range(schedule.duration_s, 0, DURATION_MAX_S, f"{where}: duration_s")
     if not 0 <= schedule.calm_s <= schedule.majority_at_s <= schedule.everyone_at_s <= schedule.duration_s:
         raise ScheduleError(f"{where}: 0 <= calm_s <= majority_at_s <= everyone_at_s <= duration_s does not hold")
     seen: set[str] = set()
@@ -212,13 +212,13 @@ def _check(schedule: Schedule, where: str) -> None:
         limit = "everyone_at_s" if fault.for_s is None else "majority_at_s"
         ends = fault.latest_s if fault.for_s is None else schedule.end_s(fault)
         if ends > getattr(schedule, limit) + 1e-6:
-            what = "at_s" if fault.for_s is None else "for_s"
+            field = "at_s" if fault.for_s is None else "for_s"
             raise ScheduleError(
-                f"{where}: fault {fault.id}: {what}: it goes on to {ends:g} s, but has to be over by {limit}, "
+                f"{where}: fault {fault.id}: {field}: it goes on to {ends:g} s, but has to be over by {limit}, "
                 f"{getattr(schedule, limit):g} s"
             )
 
 
-def _within(number: float, least: int, most: float, where: str) -> None:
+def _check_range(number: float, least: int, most: float, where: str) -> None:
     if not least <= number <= most:
         raise ScheduleError(f"{where}: from {least} to {most:.0f}, not {number}")

@@ -1,53 +1,53 @@
-"""The conductor: a schedule and the answers of hosts in, history ops and orders out.
+"""The nemesis scheduler: it turns a schedule and the answers of hosts into history ops and requests.
 
-The model.  A driver has hosts, real or simulated, and a clock.  It walks the conductor's `timeline` and calls `due` at
-each entry's time.  The conductor returns what to do, in order: write a `RecordOp` to the history, `Dispatch` a fault's
-start or stop to all of its hosts, or call `again` after a pause (`Retry`).  When all hosts have answered, the driver
-calls `answered`, and does what that returns.  So a fault goes
+The model.  A driver has hosts, real or simulated, and a clock.  It walks the scheduler's `timeline` and calls `on_due`
+at each entry's time.  The scheduler returns commands, in order: write an op to the history (`RecordOp`), `Dispatch` a
+fault's start or stop to all of its hosts, or call `on_timer` after a pause (`Retry`).  When all hosts have answered,
+the driver calls `on_answers`, and executes the commands that it returns.  So the start of a fault is recorded as
 
-    due        resolved to servers with what is known of the ensemble at that instant, and written as `invoke`
-    ok         every host has read back that it is in effect, with what it read as the evidence
-    fail       no host did it, so it did not happen
-    info       some hosts did it, or nobody knows; whatever was done of it is undone at once
+    invoke     it is due, and was resolved to servers with what is known of the ensemble at that instant
+    ok         every host has read back that it is in effect; what they read is the evidence
+    fail       no host applied it, so it did not happen
+    info       some hosts applied it, or nobody knows; it is undone at once
 
-and in the same way when it is over.  The conductor has no threads, no clock and does no I/O.  `harness.runs.nemesis_driver`
-drives it on hosts, `harness.simulator.nemesis` in a simulated world, and both write the same history.  The rules:
+and its stop likewise.  The scheduler has no threads, no clock and no I/O.  One driver runs it on hosts, another in a
+simulated world, and both write the same history.  The rules:
 
 1.  Nothing is sent that is not in the history.
-2.  A fault that did not come into effect everywhere is no fault: its halves are undone, and it counts for nothing.
-3.  A step that takes long (a graceful stop, a host that does not answer) holds up no other.  A fault's stop waits for
-    the answers to its own start.
-4.  Whatever is in force when the schedule ends is taken back (`undo_all`), in whatever way it ends.
+2.  A fault that did not take effect everywhere is undone, and does not count.
+3.  A slow step (a graceful stop, a host that does not answer) delays no other.  A fault's stop waits for the answers to
+    its own start.
+4.  Whatever is in force when the schedule ends is undone (`undo_all`), however it ends.
 5.  At one instant, first come the stops, then the phase, then the starts.
 6.  A stop that a host did not confirm is sent again, up to `UNDO_TRIES` times in all.  Otherwise its servers would be
     in doubt for the rest of the run.
-7.  What a fault for good holds counts as broken (`View.broken`) from its start to its stop, and is not hit again.
-8.  A fault that would break the limits (`nemesis.limits`) is not sent: nobody knew before whom it would hit.
-9.  While a stop has failed (`undo_failures`), no fault begins.  After the last try that is so for the rest of the run.
+7.  Servers under a permanent fault count as broken (`View.broken`) from its start to its stop, and are not hit again.
+8.  A fault that would exceed the limits (`nemesis.limits`) is not sent.  Its servers were not known any earlier.
+9.  While a stop has failed (`undo_failures`), no fault starts.  After the last try, that holds for the rest of the run.
 
-A server that two faults hold is given back when the last of them is over; the hosts see to that.
+A server that two faults hold is released when the last of them is over; the hosts ensure that.
 
 A fault with `when` waits for an event.  When it is due, the hosts of the servers that it names are *armed* (`Arm`).
-Each watches what its own server reports, and carries its part of the fault out by itself if that is aimed at the
-`reporter`.  So it acts within milliseconds, wherever the controller is.  In the history that is
+Each watches what its own server reports, and applies its part of the fault by itself if the target is `reporter`.  So
+it acts within milliseconds, wherever the controller is.  In the history that is
 
-    arm     `invoke` before it is sent; then `ok` (the event came), or `fail` (it did not, or nobody could do anything)
-    start   as of any fault, but its `invoke` is dated back to when the first host began
+    arm     `invoke` before it is sent; then `ok` (the event occurred), or `fail` (it did not, or arming failed)
+    start   as for any fault, but its `invoke` is backdated to when the first host began
 
-An armed fault has no effects: a checker that held it for possible would judge nobody for as long as it waits.  But
-where a host does not answer, the fault may have begun whenever it was armed, and `invoke` is dated back to that.
+An armed fault has no effects: a checker that considered it possible would judge nobody for as long as it waits.  But if
+a host does not answer, the fault may have started at any time since it was armed, and `invoke` is backdated to that.
 
 Example: the only host of a kill answers, and the fault is in force:
 
     >>> from onethrone.nemesis.schedule import Schedule
     >>> kill = Fault(id="f1", kind="kill", at_s=1.0, for_s=2.0, targets="leader")
-    >>> conductor = Conductor(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (kill,)))
-    >>> [due.at_s for due in conductor.timeline()]
+    >>> scheduler = NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (kill,)))
+    >>> [entry.at_s for entry in scheduler.timeline()]
     [0.0, 1.0, 1.0, 3.0, 5.0, 7.0, 9.0]
-    >>> note, send = conductor.on_due(conductor.timeline()[2], View(("n1", "n2", "n3"), leader="n2"))
-    >>> note.type, note.f, send.step, send.resolved.hosts
+    >>> op, send = scheduler.on_due(scheduler.timeline()[2], View(("n1", "n2", "n3"), leader="n2"))
+    >>> op.type, op.f, send.step, send.resolved.hosts
     ('invoke', 'kill', 'start', ('n2',))
-    >>> [ok] = conductor.on_answers("f1", {"n2": HostAnswer(True, {"gone": True})}, took_ms=2.5)
+    >>> [ok] = scheduler.on_answers("f1", {"n2": HostAnswer(True, {"gone": True})}, took_ms=2.5)
     >>> ok.type, ok.value["evidence"]
     ('ok', {'n2': {'gone': True}})
 """
@@ -86,7 +86,7 @@ class TimelineEntry(NamedTuple):
 
 
 class HostAnswer(NamedTuple):
-    """What one host answered to an order.
+    """What one host answered to a request.
 
     `began` and `done` are when it began with it and had verified it, in nanoseconds of the run.  `unknown`: nobody
     knows whether it was done.  Of a host that was armed, `began` is the earliest time at which that can have been, and
@@ -103,9 +103,9 @@ class HostAnswer(NamedTuple):
 
 
 class RecordOp(NamedTuple):
-    """An op for the history.  `resolved` is the fault that it is about, or None.
+    """Write an op to the history.  `resolved` is the fault that it is about, or None.
 
-    `at` is when it was, in nanoseconds of the run; None is this very moment.
+    `at` is its time, in nanoseconds of the run; None is now.
     """
 
     process: str
@@ -118,9 +118,9 @@ class RecordOp(NamedTuple):
 
 
 class Dispatch(NamedTuple):
-    """All hosts of the fault have to start or stop it; `answered` wants what they answered.
+    """Start or stop the fault on all of its hosts, and pass their answers to `on_answers`.
 
-    The hosts in `done` have done their part already.
+    The hosts in `done` have applied their part already.
     """
 
     resolved: Resolved
@@ -129,10 +129,10 @@ class Dispatch(NamedTuple):
 
 
 class Arm(NamedTuple):
-    """These hosts have to wait for the event of the fault's `when`; `reported` wants what they answered.
+    """Make these hosts wait for the event of the fault's `when`, and pass their answers to `on_trigger`.
 
-    A host starts its part of its own fault at once.  None: it only says that the event came.  When one has answered,
-    the others need not wait any more.
+    A host with a resolved fault applies its part at once.  One with None only reports the event.  When one host has
+    answered, the others can stop waiting.
     """
 
     fault: Fault
@@ -140,7 +140,7 @@ class Arm(NamedTuple):
 
 
 class Retry(NamedTuple):
-    """`again` has to be called after so many seconds, unless the history can no longer be written."""
+    """Call `on_timer` after `after_s`, unless the history can no longer be written."""
 
     resolved: Resolved
     after_s: float
@@ -160,7 +160,7 @@ class UndoFailure(NamedTuple):
 
 
 class StopAfter(NamedTuple):
-    """The fault is to last so long: `again` has to be called then, or when the schedule is over."""
+    """Call `on_timer` after `for_s`, the duration of a triggered fault, or when the schedule is over."""
 
     resolved: Resolved
     for_s: float
@@ -169,21 +169,21 @@ class StopAfter(NamedTuple):
 Commands = list[RecordOp | Dispatch | Arm | Retry | StopAfter]
 
 
-class _Begun:
+class _ActiveFault:
     """A fault between its start and its end."""
 
     def __init__(self, resolved: Resolved, event: tuple[str, int] | None = None) -> None:
         self.resolved = resolved
         self.event = event
         """Of one that waited for an event: the server that reported it, and when the fault was due, in ns."""
-        self.by_itself: dict[str, HostAnswer] = {}
+        self.self_started: dict[str, HostAnswer] = {}
         """What hosts answered that did their part when the event came."""
         self.in_force = False
         self.stopping = False
-        """Its hosts have been told to stop it: it is over, or did not come into effect everywhere."""
-        self.is_due = False
+        """Its hosts were sent its stop: it is over, or did not come into effect everywhere."""
+        self.stop_due = False
         """Its stop is due."""
-        self.asked = False
+        self.stop_pending = False
         """Its hosts have not answered yet to its stop."""
         self.tries_left = UNDO_TRIES
         self.untouched: set[str] = set()
@@ -191,16 +191,16 @@ class _Begun:
 
 
 class NemesisScheduler:
-    """Carries out one schedule.  Not safe for use from several threads at once: the driver sees to that."""
+    """Runs one schedule.  Not thread-safe: the driver serializes all calls."""
 
     def __init__(self, schedule: Schedule, limits: Limits = NO_LIMITS) -> None:
         self._schedule = schedule
         self._limits = limits
-        self._begun: dict[str, _Begun] = {}
+        self._active: dict[str, _ActiveFault] = {}
         self._broken: dict[str, tuple[str, ...]] = {}
-        """By fault for good: the servers that it holds."""
+        """By permanent fault: the servers that it holds."""
         self._armed: dict[str, Arm] = {}
-        self._over: set[str] = set()
+        self._stop_due: set[str] = set()
         """The faults whose stop was due; one that is still armed then must not begin to last."""
         self._undo_failures: dict[str, list[UndoFailure]] = {}
         """By fault: the hosts that did not confirm its latest stop."""
@@ -209,19 +209,19 @@ class NemesisScheduler:
 
     def timeline(self) -> list[TimelineEntry]:
         """All phases, starts and stops, in the order in which they are due."""
-        dues = [TimelineEntry(at_s, PHASE, phase=name) for at_s, name in self._schedule.phases()]
-        dues += [TimelineEntry(step.at_s, step.step, fault=step.fault) for step in self._schedule.steps()]
-        return sorted(dues, key=lambda due: (due.at_s, _ORDER[due.step]))
+        entries = [TimelineEntry(at_s, PHASE, phase=name) for at_s, name in self._schedule.phases()]
+        entries += [TimelineEntry(step.at_s, step.step, fault=step.fault) for step in self._schedule.steps()]
+        return sorted(entries, key=lambda entry: (entry.at_s, _ORDER[entry.step]))
 
     @property
     def broken(self) -> list[str]:
-        """The servers that faults for good hold, for the view that `due` wants."""
+        """The servers under permanent faults, for the view that `on_due` takes."""
         return [server for held in self._broken.values() for server in held]
 
     @property
     def active(self) -> bool:
         """Whether a fault may be in force."""
-        return bool(self._begun or self._armed)
+        return bool(self._active or self._armed)
 
     @property
     def undo_failures(self) -> list[UndoFailure]:
@@ -233,59 +233,65 @@ class NemesisScheduler:
 
         None while a fault is in force: the wait would make it last longer, and they may be waiting for its end.
         """
-        if any(not (begun.is_due or begun.stopping) and begun.resolved.effects for begun in self._begun.values()):
+        if any(
+            not (active.stop_due or active.stopping) and active.resolved.effects for active in self._active.values()
+        ):
             return set()
         awaited = {failure.host for failure in self.undo_failures}
         return awaited if self._limits.max_down is None else awaited.union(self._held(), view.absent)
 
-    def on_due(self, due: TimelineEntry, view: View) -> Commands:
-        """What to do now that the entry is due.  `view` is what is known of the ensemble at this instant."""
-        if due.fault is None:
-            return [RecordOp("controller", "info", "phase", {"phase": due.phase})]
-        if due.step == STOP:
-            return self._stop(due.fault.id)
-        view = self._limited(view)
-        return self._start(due.fault, view) if due.fault.when is None else self._arm(due.fault, view)
+    def on_due(self, entry: TimelineEntry, view: View) -> Commands:
+        """The commands for an entry that is due.  `view` is what is known of the ensemble at this instant."""
+        if entry.fault is None:
+            return [RecordOp("controller", "info", "phase", {"phase": entry.phase})]
+        if entry.step == STOP:
+            return self._stop(entry.fault.id)
+        view = self._with_protected(view)
+        return self._start(entry.fault, view) if entry.fault.when is None else self._arm(entry.fault, view)
 
     def on_answers(self, fault_id: str, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
-        """What to do now that all hosts have answered to the fault's last `Dispatch`, `took_ms` after it."""
-        begun = self._begun[fault_id]
-        return self._stopped(begun, answers) if begun.stopping else self._started(begun, answers, took_ms)
+        """The commands after all hosts have answered the fault's last `Dispatch`, `took_ms` after it."""
+        active = self._active[fault_id]
+        return (
+            self._on_stop_answers(active, answers)
+            if active.stopping
+            else self._on_start_answers(active, answers, took_ms)
+        )
 
     def on_trigger(self, fault_id: str, answers: Mapping[str, HostAnswer], view: View) -> Commands:
-        """What to do now that no host waits any more for the event of an `Arm`."""
+        """The commands after all hosts of an `Arm` have stopped waiting for its event."""
         arm = self._armed.pop(fault_id)
-        came = {host: answer for host, answer in answers.items() if answer.ok}
+        fired = {host: answer for host, answer in answers.items() if answer.ok}
         # A host that does not answer may have begun by itself.
-        began = came | {host: answer for host, answer in answers.items() if answer.unknown and arm.hosts[host]}
+        began = fired | {host: answer for host, answer in answers.items() if answer.unknown and arm.hosts[host]}
         if not began:
-            return [_of_arm("fail", arm, _alike(answers))]
+            return [_arm_op("fail", arm, _grouped_errors(answers))]
         first = min(began, key=lambda host: began[host].began)
-        todo = [_of_arm("ok", arm, server=first) if came else _of_arm("info", arm, _alike(answers))]
-        own = [resolved for host in began if (resolved := arm.hosts[host]) is not None]
-        if not own:
+        commands = [_arm_op("ok", arm, server=first) if fired else _arm_op("info", arm, _grouped_errors(answers))]
+        parts = [resolved for host in began if (resolved := arm.hosts[host]) is not None]
+        if not parts:
             resolved = resolve(
-                arm.fault, msgspec.structs.replace(self._limited(view), reporter=first), self._schedule.seed
+                arm.fault, msgspec.structs.replace(self._with_protected(view), reporter=first), self._schedule.seed
             )
-            return todo + self._begin(resolved, view, (first, began[first].due))
-        return todo + self._began(_together(own), began, first)
+            return commands + self._begin(resolved, view, (first, began[first].due))
+        return commands + self._on_self_start(_merge(parts), began, first)
 
     def on_timer(self, fault_id: str) -> Commands:
-        """What to do now that the time of a `Retry` or a `Last` is over."""
-        begun = self._begun.get(fault_id)
-        return [] if begun is None or begun.asked else self._undo(begun)
+        """The commands for the end of a `Retry` or a `StopAfter`."""
+        active = self._active.get(fault_id)
+        return [] if active is None or active.stop_pending else self._undo(active)
 
     def undo_all(self) -> Commands:
-        """What to do at the end, whenever that comes: stop everything that is not yet being stopped."""
-        self._over.update(self._armed)
-        return [what for fault_id in list(self._begun) for what in self._stop(fault_id)]
+        """The commands for the end, whenever that comes: stop every fault that is not being stopped yet."""
+        self._stop_due.update(self._armed)
+        return [command for fault_id in list(self._active) for command in self._stop(fault_id)]
 
-    def _limited(self, view: View) -> View:
+    def _with_protected(self, view: View) -> View:
         return msgspec.structs.replace(view, protected=frozenset(self._limits.never))
 
     def _held(self) -> set[str]:
         """The servers that are broken by faults that have begun, and are not confirmed to be over."""
-        return {server for begun in self._begun.values() for server in broken(begun.resolved.effects)}
+        return {server for active in self._active.values() for server in broken(active.resolved.effects)}
 
     def _admit(self, resolved: Resolved, view: View) -> str:
         """Counts the fault against the limits.  Returns why it may not begin; empty if it may."""
@@ -308,126 +314,130 @@ class NemesisScheduler:
         seed = self._schedule.seed
         watched = pick(fault.when.server or "all", view, rng_of(seed, fault.id)).hosts
         # A fault that might be refused is decided here, when its event has come.
-        by_itself = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
+        self_started = fault.targets == REPORTER and self._limits == NO_LIMITS and not self._undo_failures
         arm = self._armed[fault.id] = Arm(
             fault,
             {
-                host: resolve(fault, msgspec.structs.replace(view, reporter=host), seed) if by_itself else None
+                host: resolve(fault, msgspec.structs.replace(view, reporter=host), seed) if self_started else None
                 for host in watched
             },
         )
-        return [_of_arm("invoke", arm), arm]
+        return [_arm_op("invoke", arm), arm]
 
-    def _began(self, resolved: Resolved, answers: dict[str, HostAnswer], first: str) -> Commands:
+    def _on_self_start(self, resolved: Resolved, answers: dict[str, HostAnswer], first: str) -> Commands:
         """Hosts began by themselves.  What a fault of links needs on other hosts follows now."""
-        begun = self._keep(resolved, (first, answers[first].due))
-        begun.by_itself = answers
-        invoke = self._note("invoke", begun, at=answers[first].began)
+        active = self._activate(resolved, (first, answers[first].due))
+        active.self_started = answers
+        invoke = self._start_op("invoke", active, at=answers[first].began)
         if not resolved.kind.shaped:
-            took = max(answer.done for answer in answers.values()) - answers[first].began
-            return [invoke, *self._started(begun, answers, took / 1e6)]
+            took_ns = max(answer.done for answer in answers.values()) - answers[first].began
+            return [invoke, *self._on_start_answers(active, answers, took_ns / 1e6)]
         if len(answers) == 1:
             return [invoke, Dispatch(resolved, START, answers)]
         error = f"{join_names(list(answers))} reported it at once, and each cut its own links"
-        return [invoke, self._note("info", begun, error), *self._undo(begun)]
+        return [invoke, self._start_op("info", active, error), *self._undo(active)]
 
     def _start(self, fault: Fault, view: View) -> Commands:
         return self._begin(resolve(fault, view, self._schedule.seed), view)
 
     def _begin(self, resolved: Resolved, view: View, event: tuple[str, int] | None = None) -> Commands:
         refused = self._admit(resolved, view)
-        begun = self._keep(resolved, event)
-        invoke = self._note("invoke", begun)
+        active = self._activate(resolved, event)
+        invoke = self._start_op("invoke", active)
         if refused or not resolved.hosts:
-            del self._begun[resolved.fault.id]
+            del self._active[resolved.fault.id]
             self._broken.pop(resolved.fault.id, None)
-            return [invoke, self._note("fail", begun, refused or f"nobody to hit: {resolved.reason}")]
+            return [invoke, self._start_op("fail", active, refused or f"nobody to hit: {resolved.reason}")]
         return [invoke, Dispatch(resolved, START)]
 
-    def _keep(self, resolved: Resolved, event: tuple[str, int] | None) -> _Begun:
+    def _activate(self, resolved: Resolved, event: tuple[str, int] | None) -> _ActiveFault:
         fault = resolved.fault
         if fault.for_s is None:
             self._broken[fault.id] = resolved.targets or resolved.hosts
-        begun = self._begun[fault.id] = _Begun(resolved, event)
-        begun.is_due = fault.id in self._over
-        return begun
+        active = self._active[fault.id] = _ActiveFault(resolved, event)
+        active.stop_due = fault.id in self._stop_due
+        return active
 
-    def _note(
-        self, type: OpType, begun: _Begun, error: str | None = None, at: int | None = None, **more: Any
+    def _start_op(
+        self, type: OpType, active: _ActiveFault, error: str | None = None, at: int | None = None, **fields: Any
     ) -> RecordOp:
         """An op of the fault's start."""
-        resolved, value = begun.resolved, begun.resolved.value(START)
-        if begun.event is not None and resolved.fault.when is not None:
-            value["trigger"] = {"server": begun.event[0], "event": resolved.fault.when.event}
-        return RecordOp("nemesis", type, resolved.fault.kind, value | more, error, resolved, at)
+        resolved, value = active.resolved, active.resolved.value(START)
+        if active.event is not None and resolved.fault.when is not None:
+            value["trigger"] = {"server": active.event[0], "event": resolved.fault.when.event}
+        return RecordOp("nemesis", type, resolved.fault.kind, value | fields, error, resolved, at)
 
-    def _started(self, begun: _Begun, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
-        answers = {**begun.by_itself, **answers}
-        resolved = begun.resolved
+    def _on_start_answers(self, active: _ActiveFault, answers: Mapping[str, HostAnswer], took_ms: float) -> Commands:
+        answers = {**active.self_started, **answers}
+        resolved = active.resolved
         if all(answer.ok for answer in answers.values()):
             began = sorted((answer.began, number, host) for number, (host, answer) in enumerate(answers.items()))
-            found: dict[str, Any] = {
+            details: dict[str, Any] = {
                 "evidence": {host: answer.verified for host, answer in answers.items()},
                 "began": {host: began_ns for began_ns, _, host in began},
                 "in_place_ms": round(took_ms, 3),
             }
-            if begun.event is not None:
-                found["late_ms"] = round((max(answer.done for answer in answers.values()) - begun.event[1]) / 1e6, 3)
-            begun.in_force = True
-            todo: Commands = [self._note("ok", begun, **found)]
-            if begun.is_due:
-                return todo + self._undo(begun)
+            if active.event is not None:
+                details["late_ms"] = round((max(answer.done for answer in answers.values()) - active.event[1]) / 1e6, 3)
+            active.in_force = True
+            commands: Commands = [self._start_op("ok", active, **details)]
+            if active.stop_due:
+                return commands + self._undo(active)
             lasts_s = resolved.fault.for_s
-            return [*todo, StopAfter(resolved, lasts_s)] if begun.event is not None and lasts_s is not None else todo
+            return (
+                [*commands, StopAfter(resolved, lasts_s)]
+                if active.event is not None and lasts_s is not None
+                else commands
+            )
         error = _errors(answers)
-        begun.untouched = {host for host, answer in answers.items() if not (answer.ok or answer.unknown)}
+        active.untouched = {host for host, answer in answers.items() if not (answer.ok or answer.unknown)}
         if any(answer.ok or answer.unknown for answer in answers.values()):
-            return [self._note("info", begun, error), *self._undo(begun)]
-        self._forget(begun)
-        return [self._note("fail", begun, error)]
+            return [self._start_op("info", active, error), *self._undo(active)]
+        self._deactivate(active)
+        return [self._start_op("fail", active, error)]
 
     def _stop(self, fault_id: str) -> Commands:
-        begun = self._begun.get(fault_id)
-        self._over.add(fault_id)
-        if begun is None:
+        active = self._active.get(fault_id)
+        self._stop_due.add(fault_id)
+        if active is None:
             self._broken.pop(fault_id, None)
             return []
-        begun.is_due = True
-        return self._undo(begun) if begun.in_force and not begun.stopping else []
+        active.stop_due = True
+        return self._undo(active) if active.in_force and not active.stopping else []
 
-    def _undo(self, begun: _Begun) -> Commands:
-        begun.stopping = begun.asked = True
-        begun.tries_left -= 1
-        resolved = begun.resolved
+    def _undo(self, active: _ActiveFault) -> Commands:
+        active.stopping = active.stop_pending = True
+        active.tries_left -= 1
+        resolved = active.resolved
         invoke = RecordOp("nemesis", "invoke", resolved.fault.kind, resolved.value(STOP), None, resolved)
         return [invoke, Dispatch(resolved, STOP)]
 
-    def _stopped(self, begun: _Begun, answers: Mapping[str, HostAnswer]) -> Commands:
-        resolved, error = begun.resolved, _errors(answers)
+    def _on_stop_answers(self, active: _ActiveFault, answers: Mapping[str, HostAnswer]) -> Commands:
+        resolved, error = active.resolved, _errors(answers)
         evidence = {host: answer.verified for host, answer in answers.items() if answer.ok}
         value = resolved.value(STOP) | {"evidence": evidence}
-        todo: Commands = [
+        commands: Commands = [
             RecordOp("nemesis", "info" if error else "ok", resolved.fault.kind, value, error or None, resolved)
         ]
         self._undo_failures.pop(resolved.fault.id, None)
-        if failed := [host for host in answers if host not in evidence and host not in begun.untouched]:
+        if failed := [host for host in answers if host not in evidence and host not in active.untouched]:
             self._undo_failures[resolved.fault.id] = [
-                UndoFailure(resolved.fault, host, answers[host].error, not begun.tries_left) for host in failed
+                UndoFailure(resolved.fault, host, answers[host].error, not active.tries_left) for host in failed
             ]
-        if error and begun.tries_left:
-            begun.asked = False
-            return [*todo, Retry(resolved, UNDO_AGAIN_S)]
-        self._forget(begun)
-        return todo
+        if error and active.tries_left:
+            active.stop_pending = False
+            return [*commands, Retry(resolved, UNDO_AGAIN_S)]
+        self._deactivate(active)
+        return commands
 
-    def _forget(self, begun: _Begun) -> None:
-        fault_id = begun.resolved.fault.id
-        del self._begun[fault_id]
-        if begun.is_due:
+    def _deactivate(self, active: _ActiveFault) -> None:
+        fault_id = active.resolved.fault.id
+        del self._active[fault_id]
+        if active.stop_due:
             self._broken.pop(fault_id, None)
 
 
-def _of_arm(type: OpType, arm: Arm, error: str | None = None, server: str | None = None) -> RecordOp:
+def _arm_op(type: OpType, arm: Arm, error: str | None = None, server: str | None = None) -> RecordOp:
     """An op of a fault that waits for an event: nothing of it is in effect."""
     fault = arm.fault
     value = {"fault": fault.id, "step": ARM, "hosts": list(arm.hosts), "effects": []}
@@ -435,8 +445,8 @@ def _of_arm(type: OpType, arm: Arm, error: str | None = None, server: str | None
     return RecordOp("nemesis", type, fault.kind, value, error)
 
 
-def _together(parts: Iterable[Resolved]) -> Resolved:
-    """One fault, of parts that several hosts began by themselves."""
+def _merge(parts: Iterable[Resolved]) -> Resolved:
+    """One fault, merged from the parts that several hosts started by themselves."""
     first, *others = parts
     for other in others:
         grudge = {
@@ -448,14 +458,14 @@ def _together(parts: Iterable[Resolved]) -> Resolved:
     return first
 
 
-def _alike(answers: Mapping[str, HostAnswer]) -> str:
-    """What kept hosts from doing it, once for all that say the same."""
+def _grouped_errors(answers: Mapping[str, HostAnswer]) -> str:
+    """The hosts' errors, each once with all hosts that reported it."""
     hosts: dict[str, list[str]] = {}
     for host, answer in answers.items():
         hosts.setdefault(answer.error, []).append(host)
-    return "; ".join(f"{join_names(who)}: {error}" for error, who in hosts.items() if error)
+    return "; ".join(f"{join_names(names)}: {error}" for error, names in hosts.items() if error)
 
 
 def _errors(answers: Mapping[str, HostAnswer]) -> str:
-    """What kept hosts from doing it, each with its name; empty when all did it."""
+    """The hosts' errors, each with the host's name; empty if all succeeded."""
     return "; ".join(f"{host}: {answer.error}" for host, answer in answers.items() if not answer.ok)

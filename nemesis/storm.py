@@ -1,33 +1,33 @@
-"""Draws a schedule from a seed: a calm start, a storm, and an end in two acts.
+"""Draws a schedule from a seed: a warm-up, a storm, and two recovery phases.
 
-The model.  A storm is a row of *bouts*.  Each bout is a few faults that overlap and are all over before the bout is.
-The rest of the bout is a gap in which the ensemble may settle, so that the next bout has a leader to hit.  One fault of
-each bout is meant to depose the leader, since an ensemble that keeps its leader shows nothing.  What each kind of fault
-can be drawn as, its cards, is in the kind's own file (`nemesis.kinds`).
+The model.  A storm is a series of *bursts*.  Each burst is a few overlapping faults, and then a gap in which the
+ensemble may settle, so that the next burst has a leader to hit.  One fault of each burst is meant to depose the leader,
+since an ensemble that keeps its leader shows nothing.  The templates from which faults are drawn are in each kind's own
+file (`nemesis.kinds`).
 
 The rules:
 
 1.  A schedule is a function of its arguments.
-2.  Faults are dealt from shuffled decks: every kind that the hosts can do comes once before any comes twice.  So every
-    seed mixes well, also in a short run.
-3.  Lengths depend on `detect_s`, how long the ensemble takes to notice that its leader is gone (syncLimit times
+2.  Templates are drawn without replacement: every kind that the hosts support comes once before any comes twice.  So
+    every seed has a good variety, even in a short run.
+3.  Durations depend on `detect_s`, how long the ensemble takes to notice that its leader is gone (syncLimit times
     tickTime).  A deposing fault lasts longer than that; any other may be shorter.
-4.  A fault may outlast its bout (`lasting`) into one of the next bouts.  Its server then comes back in the middle of an
-    election, with a history from before.
-5.  Servers that break for good leave a majority whole, and are separated from it cleanly (down, paused, or cut in both
-    directions).  Otherwise there would be no healthy majority in act one.
-6.  In every second run that has the time, the storm ends with one fault of 20 to 60 s and nothing beside it
-    (`Kind.long`).  Act one shows how the ensemble recovers: servers that back off are slow by then.
+4.  A fault may outlast its burst (`lasting`) into one of the next bursts.  Its server then comes back in the middle of
+    an election, with a stale history.
+5.  Permanent faults leave a majority intact, and separate their servers from it cleanly (down, paused, or cut off in
+    both directions).  Otherwise there would be no healthy majority during majority recovery.
+6.  In every second run that has the time, the storm ends with a single fault of 20 to 60 s (`Kind.long`).  Majority
+    recovery then shows how servers recover that have backed off.
 7.  A new kind changes what every seed draws.
-8.  Against a system that says how long it takes to elect a leader after a start (`restart_s`), each storm that has the
-    time has one fault during which that happens (`Kind.restarting`), with nothing beside it.
+8.  If a system declares how long it takes to elect a leader after a start (`restart_s`), each storm that has the time
+    includes a single fault during which that happens (`Kind.restarting`).
 9.  Some faults of one server may wait for an event (`triggers`) and then hit the server that reported it.  They have a
-    generator of their own, and everything else is drawn as without them.
-10. The leader is isolated for all of act one, if partitions are allowed.  No fault of a bout outlasts a bound, and a
-    leader that is dead or paused cannot step down: only this cut tests `stepping-down` in every run.  Some bugs need
-    a leader that is dead or paused for as long, so the cut is left out where a long fault has done its work.
+    generator of their own, so everything else is drawn as without them.
+10. The leader is isolated throughout majority recovery, if partitions are allowed.  No fault of a burst outlasts a
+    bound, and a leader that is dead or paused cannot step down: only this cut tests `stepping-down` in every run.  Some
+    bugs need a leader that is dead or paused for as long, so the cut is left out if a long fault has isolated it.
 
-Example: `draw(7, 5)` is a minute for five servers, 24 faults of 13 kinds, with acts of 12 s at the end.
+Example: `draw(7, 5)` is a minute for five servers, 24 faults of 13 kinds, with recovery phases of 12 s.
 """
 
 from __future__ import annotations
@@ -47,43 +47,43 @@ NFT, TBF, FRAMES, FAKETIME, NETEM, MOUNT, STEP_DOWN = "nft", "tbf", "frames", "f
 FREEZE, POWER, HOST_CLOCK, DEVICE_MAPPER, DUP = "freeze", "power", "host-clock", "device-mapper", "dup"
 
 MIN_DURATION_S = 20.0
-FAULTS_A_MINUTE = 18
-"""Faults that a storm aims for, counted over the whole schedule, or over the bouts alone if their gaps are long."""
+FAULTS_PER_MINUTE = 18
+"""Faults that a storm aims for, counted over the whole schedule, or over the bursts alone if their gaps are long."""
 SETTLE_S = 2.0
-"""The usual gap at the end of a bout."""
+"""The usual gap at the end of a burst."""
 
 ONE_SERVER = ("leader", "elected", "previous-leader", "follower", "random")
-"""Targets that are a single server; only such a fault may outlast its bout."""
+"""Targets that are a single server; only such a fault may outlast its burst."""
 LONG_MIN_S, LONG_MAX_S = 20.0, 60.0
 """The length of a long fault, which takes at most half of the storm."""
 RESTARTING = 3
 """The length of a fault during which the ensemble starts again, as a multiple of `restart_s`."""
-LASTING_BOUTS_MAX = 3
-"""Maximum number of bouts that a fault outlasts."""
+LASTING_BURSTS_MAX = 3
+"""Maximum number of bursts that a fault outlasts."""
 ISOLATE = FaultTemplate("partition", "", "isolate")
-"""What cuts the leader off for act one."""
+"""What cuts the leader off during majority recovery."""
 SHAPES_THAT_WAIT = ("isolate", "deaf", "mute")
 WAIT_MIN_S, WAIT_MAX_S = 0.5, 20.0
 """How long a fault may wait for its event; one with less time than this does not wait for any."""
 
 
 def deposing() -> list[FaultTemplate]:
-    """The cards of all kinds that surely depose the leader, if they last longer than `detect_s`."""
-    return _in_order(card for kind in KINDS.values() for card in kind.deposing)
+    """The templates of all kinds that surely depose the leader, if they last longer than `detect_s`."""
+    return _in_order(template for kind in KINDS.values() for template in kind.deposing)
 
 
 def others() -> list[FaultTemplate]:
-    """The cards of all kinds that may hit anybody."""
-    return _in_order(card for kind in KINDS.values() for card in kind.others)
+    """The templates of all kinds that may hit anybody."""
+    return _in_order(template for kind in KINDS.values() for template in kind.others)
 
 
 def permanent() -> list[FaultTemplate]:
-    """The cards of all kinds that separate a server so cleanly that the majority without it is healthy."""
-    return _in_order(card for kind in KINDS.values() for card in kind.permanent)
+    """The templates of all kinds that separate a server so cleanly that the majority without it is healthy."""
+    return _in_order(template for kind in KINDS.values() for template in kind.permanent)
 
 
-def _in_order(cards: Iterable[FaultTemplate]) -> list[FaultTemplate]:
-    return sorted(cards, key=lambda card: card.rank)
+def _in_order(templates: Iterable[FaultTemplate]) -> list[FaultTemplate]:
+    return sorted(templates, key=lambda template: template.rank)
 
 
 def draw(
@@ -103,168 +103,192 @@ def draw(
     events: Sequence[str] = (),
     isolate_leader: bool | None = None,
 ) -> Schedule:
-    """A schedule for `servers` voters.
+    """Draw a schedule.
 
-    `capabilities` are what every host is able to do (`Kind.needs`), `kinds` narrows the kinds down (empty is all that
-    are able and drawn `by_default`), `settle_s` is the gap at the end of each bout, `recovery_s` the length of each of
-    the two acts at the end (a fifth of the whole, at most 30 s, if it is not given), `tolerated_failures` how many
-    voters, whichever they are, may be broken for good and leave a quorum (a minority of them if it is not given),
-    `restart_s` how long servers that start together take to elect a leader (0: nobody says so), `lasting` the chance
-    that a fault of one server, other than a deposing one, outlasts its bout, `triggers` the chance that it waits for
-    one of the `events`, `isolate_leader` whether rule 10 applies (by default, if partitions are among the kinds).
-    Raises ScheduleError.
+    Args:
+        seed: The source of all choices.
+        servers: The number of voters.
+        duration_s: The length of the whole schedule.
+        capabilities: What every host can do (`Kind.needs`).
+        kinds: The kinds to draw from.  Empty means all that the hosts support and that are drawn `by_default`.
+        detect_s: How long the ensemble takes to notice that its leader is gone.
+        settle_s: The gap at the end of each burst.
+        recovery_s: The length of each recovery phase.  Default: a fifth of the whole, at most 30 s.
+        tolerated_failures: How many voters, whichever they are, may fail and leave a quorum.  Default: a minority.
+        restart_s: How long servers that start together take to elect a leader; 0 if unknown.
+        lasting: The probability that a fault of one server, other than a deposing one, outlasts its burst.
+        triggers: The probability that such a fault waits for one of the `events`.
+        events: The events that the system under test reports.
+        isolate_leader: Whether rule 10 applies.  Default: if partitions are among the kinds.
+
+    Raises:
+        ScheduleError: A kind is unknown or unsupported, there are too few servers, or the time is too short.
     """
     _check_kinds(kinds, capabilities)
     if servers < 3:
         raise ScheduleError(f"an ensemble of {servers} loses its quorum with any server; a schedule needs at least 3")
     fault_s = 1.2 * detect_s + 1.0
-    bout_s = 0.4 + fault_s + settle_s
-    calm, majority_at, act = _phases(duration_s, recovery_s)
-    bouts = int((majority_at - calm) / bout_s)
-    if duration_s < MIN_DURATION_S or bouts < 1:
-        least = _least_s(bout_s, recovery_s)
-        raise TooShort(f"{duration_s:g} s is too short for a storm and two acts of {act:g} s; take {least:g} s or more")
-    wanted = kinds or default_kinds()
-    able = [name for name, kind in KINDS.items() if kind.needs in ("", *capabilities) and name in wanted]
-    rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {settle_s} {act} {able}")
-    longer = random.Random(f"lasting {seed} {servers}")
-    waiting = random.Random(f"triggers {seed} {servers}")
-    first_deck, deck = _Deck(rng, deposing(), able), _Deck(rng, others(), able)
-    room_s = min((majority_at - calm) / 2, majority_at - calm - bout_s)
-    drawn = _long(random.Random(f"long {seed} {servers}"), able, room_s, majority_at)
-    bouts_end = drawn[0].at_s if drawn else majority_at
-    drawn += _restarting(random.Random(f"restart {seed} {servers}"), able, restart_s, calm + bout_s, bouts_end)
-    bouts_end = min((fault.at_s for fault in drawn), default=majority_at)
-    bouts = int((bouts_end - calm) / bout_s)
-    bout_s = (bouts_end - calm) / bouts  # what is left over goes to the gaps
-    in_bouts_s = duration_s - (majority_at - bouts_end)
+    burst_s = 0.4 + fault_s + settle_s
+    warm_up, majority_at, recovery = _phases(duration_s, recovery_s)
+    bursts = int((majority_at - warm_up) / burst_s)
+    if duration_s < MIN_DURATION_S or bursts < 1:
+        shortest_s = _shortest_duration_s(burst_s, recovery_s)
+        raise TooShort(
+            f"{duration_s:g} s is too short for a storm and two recovery phases of {recovery:g} s; take {shortest_s:g} s or more"
+        )
+    requested = kinds or default_kinds()
+    usable = [name for name, kind in KINDS.items() if kind.needs in ("", *capabilities) and name in requested]
+    rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {settle_s} {recovery} {usable}")
+    lasting_rng = random.Random(f"lasting {seed} {servers}")
+    trigger_rng = random.Random(f"triggers {seed} {servers}")
+    deposing_pool, pool = _TemplatePool(rng, deposing(), usable), _TemplatePool(rng, others(), usable)
+    room_s = min((majority_at - warm_up) / 2, majority_at - warm_up - burst_s)
+    faults = _long(random.Random(f"long {seed} {servers}"), usable, room_s, majority_at)
+    bursts_end = faults[0].at_s if faults else majority_at
+    faults += _restarting(random.Random(f"restart {seed} {servers}"), usable, restart_s, warm_up + burst_s, bursts_end)
+    bursts_end = min((fault.at_s for fault in faults), default=majority_at)
+    bursts = int((bursts_end - warm_up) / burst_s)
+    burst_s = (bursts_end - warm_up) / bursts  # what is left over goes to the gaps
+    in_bursts_s = duration_s - (majority_at - bursts_end)
     if settle_s > SETTLE_S:
-        in_bouts_s = bouts * (0.4 + fault_s + SETTLE_S)
-    beside = max(2, round(FAULTS_A_MINUTE * in_bouts_s / 60 / bouts) - 1)  # the deposing one
-    for begins in (calm + bout_s * index for index in range(bouts)):
+        in_bursts_s = bursts * (0.4 + fault_s + SETTLE_S)
+    extra_faults = max(2, round(FAULTS_PER_MINUTE * in_bursts_s / 60 / bursts) - 1)  # the deposing one
+    for start_s in (warm_up + burst_s * index for index in range(bursts)):
         first, rest = (
-            first_deck.deal() or deck.deal(),
-            [deck.deal() for _ in range(beside + rng.choice((-1, 0, 0, 0, 1)))],
+            deposing_pool.next() or pool.next(),
+            [pool.next() for _ in range(extra_faults + rng.choice((-1, 0, 0, 0, 1)))],
         )
         if first is not None:
-            drawn.append(_timed(rng, first, begins + rng.uniform(0, 0.3), fault_s, least_s=1.2 * detect_s))
-        passing = [
-            _timed(rng, card, begins + rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s)
-            for card in rest
-            if card is not None
+            faults.append(_timed(rng, first, start_s + rng.uniform(0, 0.3), fault_s, least_s=1.2 * detect_s))
+        secondary = [
+            _timed(rng, template, start_s + rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s)
+            for template in rest
+            if template is not None
         ]
-        passing = [_lasting(longer, fault, begins, bout_s, fault_s, bouts_end, lasting) for fault in passing]
-        drawn += [_waiting(waiting, fault, begins + bout_s, triggers, events) for fault in passing]
-    isolate_leader = ISOLATE.kind in able if isolate_leader is None else isolate_leader
-    isolate_leader = isolate_leader and not any(_cuts_leader(fault, act) for fault in drawn)
-    drawn += _for_good(
-        rng, able, (servers - 1) // 2 if tolerated_failures is None else tolerated_failures, majority_at, isolate_leader
+        secondary = [
+            _lasting(lasting_rng, fault, start_s, burst_s, fault_s, bursts_end, lasting) for fault in secondary
+        ]
+        faults += [_triggered(trigger_rng, fault, start_s + burst_s, triggers, events) for fault in secondary]
+    isolate_leader = ISOLATE.kind in usable if isolate_leader is None else isolate_leader
+    isolate_leader = isolate_leader and not any(_cuts_leader(fault, recovery) for fault in faults)
+    faults += _permanent(
+        rng,
+        usable,
+        (servers - 1) // 2 if tolerated_failures is None else tolerated_failures,
+        majority_at,
+        isolate_leader,
     )
-    drawn.sort(key=lambda fault: fault.at_s)
+    faults.sort(key=lambda fault: fault.at_s)
     return Schedule(
         seed=seed,
         servers=servers,
         duration_s=duration_s,
-        calm_s=round(calm, 3),
+        calm_s=round(warm_up, 3),
         majority_at_s=round(majority_at, 3),
-        everyone_at_s=round(majority_at + act, 3),
-        faults=tuple(msgspec.structs.replace(fault, id=f"f{index}") for index, fault in enumerate(drawn, 1)),
+        everyone_at_s=round(majority_at + recovery, 3),
+        faults=tuple(msgspec.structs.replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1)),
     )
 
 
 def _phases(duration_s: float, recovery_s: float | None) -> tuple[float, float, float]:
-    """When the calm and the storm are over, and how long an act is."""
-    act = min(30.0, duration_s / 5) if recovery_s is None else recovery_s
-    return min(3.0, duration_s / 20), duration_s - 2 * act, act
+    """When the warm-up and the storm are over, and how long a recovery phase is."""
+    recovery = min(30.0, duration_s / 5) if recovery_s is None else recovery_s
+    return min(3.0, duration_s / 20), duration_s - 2 * recovery, recovery
 
 
-def _least_s(bout_s: float, recovery_s: float | None) -> float:
-    """The shortest duration, in tenths of a second, that has room for one bout: the calm, too, grows with it.
+def _shortest_duration_s(burst_s: float, recovery_s: float | None) -> float:
+    """The shortest duration, in tenths of a second, that has room for one burst: the warm-up, too, grows with it.
 
     The room grows by more than half of what the duration grows by, so this ends.
     """
-    tenths = math.ceil(10 * max(MIN_DURATION_S, bout_s + 2 * (recovery_s or 0)))
+    tenths = math.ceil(10 * max(MIN_DURATION_S, burst_s + 2 * (recovery_s or 0)))
     while True:
-        calm, majority_at, _ = _phases(tenths / 10, recovery_s)
-        if int((majority_at - calm) / bout_s) >= 1:
+        warm_up, majority_at, _ = _phases(tenths / 10, recovery_s)
+        if int((majority_at - warm_up) / burst_s) >= 1:
             return tenths / 10
         tenths += 1
 
 
-class _Deck:
-    """Deals cards so that every kind comes once before any comes twice, and within a kind every card."""
+class _TemplatePool:
+    """Yields templates so that every kind comes once before any comes twice, and within a kind every template."""
 
-    def __init__(self, rng: random.Random, cards: Sequence[FaultTemplate], able: Collection[str]) -> None:
+    def __init__(self, rng: random.Random, templates: Sequence[FaultTemplate], usable: Collection[str]) -> None:
         self._rng = rng
-        self._cards = {kind: [card for card in cards if card.kind == kind] for kind in able}
-        self._cards = {kind: of_kind for kind, of_kind in self._cards.items() if of_kind}
+        self._templates = {kind: [template for template in templates if template.kind == kind] for kind in usable}
+        self._templates = {kind: of_kind for kind, of_kind in self._templates.items() if of_kind}
         self._kinds: list[str] = []
-        self._left: dict[str, list[FaultTemplate]] = {kind: [] for kind in self._cards}
+        self._remaining: dict[str, list[FaultTemplate]] = {kind: [] for kind in self._templates}
 
-    def deal(self) -> FaultTemplate | None:
-        """The next card; None of an empty deck."""
-        if not self._cards:
+    def next(self) -> FaultTemplate | None:
+        """The next template; None if there are none."""
+        if not self._templates:
             return None
         if not self._kinds:
-            self._kinds = list(self._cards)
+            self._kinds = list(self._templates)
             self._rng.shuffle(self._kinds)
         kind = self._kinds.pop()
-        if not self._left[kind]:
-            self._left[kind] = list(self._cards[kind])
-            self._rng.shuffle(self._left[kind])
-        return self._left[kind].pop()
+        if not self._remaining[kind]:
+            self._remaining[kind] = list(self._templates[kind])
+            self._rng.shuffle(self._remaining[kind])
+        return self._remaining[kind].pop()
 
 
-def _timed(rng: random.Random, card: FaultTemplate, at_s: float, fault_s: float, least_s: float = 0.05) -> Fault:
-    for_s = max(least_s, fault_s * rng.uniform(card.low, card.high))
+def _timed(rng: random.Random, template: FaultTemplate, at_s: float, fault_s: float, least_s: float = 0.05) -> Fault:
+    for_s = max(least_s, fault_s * rng.uniform(template.low, template.high))
     return Fault(
         id="",
-        kind=card.kind,
+        kind=template.kind,
         at_s=round(at_s, 3),
         for_s=round(for_s, 3),
-        targets=card.targets,
-        shape=card.shape,
-        params=_params(rng, card),
+        targets=template.targets,
+        shape=template.shape,
+        params=_params(rng, template),
     )
 
 
 def _lasting(
-    rng: random.Random, fault: Fault, begins: float, bout_s: float, fault_s: float, bouts_end: float, chance: float
+    rng: random.Random,
+    fault: Fault,
+    start_s: float,
+    burst_s: float,
+    fault_s: float,
+    bursts_end: float,
+    probability: float,
 ) -> Fault:
-    """The fault, or a longer one that is over while the faults of a later bout are in force."""
-    alone = KINDS[fault.kind].outlasts and fault.targets in ONE_SERVER and fault.shape in ("", "isolate")
-    if not alone or rng.random() >= chance:
+    """The fault, or a longer one that is over while the faults of a later burst are in force."""
+    eligible = KINDS[fault.kind].outlasts and fault.targets in ONE_SERVER and fault.shape in ("", "isolate")
+    if not eligible or rng.random() >= probability:
         return fault
-    over = begins + rng.randint(1, LASTING_BOUTS_MAX) * bout_s + rng.uniform(0, fault_s)
-    if over > bouts_end:
+    end_s = start_s + rng.randint(1, LASTING_BURSTS_MAX) * burst_s + rng.uniform(0, fault_s)
+    if end_s > bursts_end:
         return fault
-    return msgspec.structs.replace(fault, for_s=round(over - fault.at_s, 3))
+    return msgspec.structs.replace(fault, for_s=round(end_s - fault.at_s, 3))
 
 
-def _long(rng: random.Random, able: Collection[str], room_s: float, majority_at_s: float) -> list[Fault]:
+def _long(rng: random.Random, usable: Collection[str], room_s: float, majority_at_s: float) -> list[Fault]:
     """The fault that ends the storm, or none."""
-    cards = [card for name in able for card in KINDS[name].long]
-    if not cards or room_s < LONG_MIN_S or rng.random() < 0.5:
+    templates = [template for name in usable for template in KINDS[name].long]
+    if not templates or room_s < LONG_MIN_S or rng.random() < 0.5:
         return []
     for_s = rng.uniform(LONG_MIN_S, min(LONG_MAX_S, room_s))
     at_s = majority_at_s - for_s - 0.01  # rounded, it has to be over in time
-    return [_timed(rng, rng.choice(cards)._replace(low=1, high=1), at_s, for_s)]
+    return [_timed(rng, rng.choice(templates)._replace(low=1, high=1), at_s, for_s)]
 
 
 def _restarting(
-    rng: random.Random, able: Collection[str], restart_s: float, after_s: float, until_s: float
+    rng: random.Random, usable: Collection[str], restart_s: float, after_s: float, until_s: float
 ) -> list[Fault]:
-    """The fault after the last bout during which the ensemble starts again, or none."""
-    cards = [card for name in able for card in KINDS[name].restarting]
+    """The fault after the last burst during which the ensemble starts again, or none."""
+    templates = [template for name in usable for template in KINDS[name].restarting]
     for_s = RESTARTING * restart_s
     at_s = until_s - for_s - 0.01  # rounded, it has to be over in time
-    return [_timed(rng, rng.choice(cards), at_s, for_s)] if cards and restart_s and at_s >= after_s else []
+    return [_timed(rng, rng.choice(templates), at_s, for_s)] if templates and restart_s and at_s >= after_s else []
 
 
-def _waiting(rng: random.Random, fault: Fault, until_s: float, chance: float, events: Sequence[str]) -> Fault:
-    """The fault, or one half as long that waits for an event as long as its bout has time for it."""
-    one = fault.targets in ONE_SERVER and fault.shape in ("", *SHAPES_THAT_WAIT)
-    if not events or fault.for_s is None or not one or rng.random() >= chance:
+def _triggered(rng: random.Random, fault: Fault, until_s: float, probability: float, events: Sequence[str]) -> Fault:
+    """The fault, or one half as long that waits for an event as long as its burst has time for it."""
+    eligible = fault.targets in ONE_SERVER and fault.shape in ("", *SHAPES_THAT_WAIT)
+    if not events or fault.for_s is None or not eligible or rng.random() >= probability:
         return fault
     for_s = round(fault.for_s / 2, 3)
     after_ms = rng.choice((0, 0, log_uniform(rng, 1, 200)))
@@ -275,14 +299,14 @@ def _waiting(rng: random.Random, fault: Fault, until_s: float, chance: float, ev
     return msgspec.structs.replace(fault, for_s=for_s, targets=REPORTER, when=when)
 
 
-def _params(rng: random.Random, card: FaultTemplate) -> Params:
-    """The parameters of the card's kind.
+def _params(rng: random.Random, template: FaultTemplate) -> Params:
+    """The parameters of the template's kind.
 
-    Every kind draws, and only the card's own kind is heard: so the rest of the storm does not depend on which card was
-    dealt.  Kinds of servers draw first; seeds depend on it.
+    Every kind draws, and only the result of the template's kind is used.  So the rest of the storm does not depend on
+    which template was drawn.  Kinds of servers draw first; seeds depend on it.
     """
-    in_turn = sorted(KINDS.values(), key=lambda kind: kind.shaped)
-    return {kind.name: kind.draw(rng, card.variant) for kind in in_turn}[card.kind]
+    ordered = sorted(KINDS.values(), key=lambda kind: kind.shaped)
+    return {kind.name: kind.draw(rng, template.variant) for kind in ordered}[template.kind]
 
 
 def _cuts_leader(fault: Fault, least_s: float) -> bool:
@@ -291,22 +315,29 @@ def _cuts_leader(fault: Fault, least_s: float) -> bool:
     return isolates and (fault.for_s or 0) >= least_s
 
 
-def _for_good(
-    rng: random.Random, able: Collection[str], tolerated_failures: int, majority_at_s: float, isolate_leader: bool
+def _permanent(
+    rng: random.Random, usable: Collection[str], tolerated_failures: int, majority_at_s: float, isolate_leader: bool
 ) -> list[Fault]:
-    """The leader and, where more may be spared, others; half a second before the storm is over."""
-    cards = [card for card in permanent() if card.kind in able]
-    if not tolerated_failures or not (cards or isolate_leader):
+    """Permanent faults for the leader and, if more failures are tolerated, others; half a second before the storm is
+    over."""
+    templates = [template for template in permanent() if template.kind in usable]
+    if not tolerated_failures or not (templates or isolate_leader):
         return []
-    words = ["leader", *["follower"] * (tolerated_failures - 1)][
+    targets = ["leader", *["follower"] * (tolerated_failures - 1)][
         : rng.randint(max(1, tolerated_failures - 1), tolerated_failures)
     ]
-    dealt = [rng.choice(cards) for _ in words[:4] if cards]
+    chosen = [rng.choice(templates) for _ in targets[:4] if templates]
     if isolate_leader:
-        dealt[:1] = [ISOLATE]
+        chosen[:1] = [ISOLATE]
     return [
-        Fault(id="", kind=card.kind, at_s=round(majority_at_s - 0.5 + 0.1 * index, 3), targets=word, shape=card.shape)
-        for index, (word, card) in enumerate(zip(words, dealt, strict=False))
+        Fault(
+            id="",
+            kind=template.kind,
+            at_s=round(majority_at_s - 0.5 + 0.1 * index, 3),
+            targets=target,
+            shape=template.shape,
+        )
+        for index, (target, template) in enumerate(zip(targets, chosen, strict=False))
     ]
 
 

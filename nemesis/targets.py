@@ -1,19 +1,19 @@
-"""Whom a fault hits: words such as "leader", made into servers when the fault starts.
+"""Which servers a fault hits: targets such as "leader", resolved to servers when the fault starts.
 
-The model.  A schedule is drawn before anybody knows who will lead, so a fault names its targets by a word.  When the
-fault is due, the controller says what it knows of the ensemble (a `View`), and the word becomes host names.  They go
-into the history before anything is sent to a host.
+The model.  A schedule is drawn before anybody knows who will lead, so a fault names its targets symbolically.  When the
+fault is due, the controller supplies what it knows of the ensemble (a `View`), and the target becomes host names.  They
+go into the history before anything is sent to a host.
 
 The rules:
 
 1.  Choice is a function of the view and of a `random.Random` made from (seed, fault id): `rng_of`.  No wall clock, so
     that the same schedule with the same views hits the same servers.
-2.  A word that fits nobody (nobody leads just now) falls back, and says so in the reason: a fault is never silently
-    aimed at somebody else.
-3.  Servers that are to stay broken until the end's second act (`View.broken`) are never chosen again.
-4.  Servers that may never be hit (`View.protected`) are never chosen.  A word that means one of them hits nobody.
+2.  A target that matches nobody (nobody leads just now) falls back, and says so in the reason: a fault is never
+    silently aimed at somebody else.
+3.  Servers that are to stay broken until full recovery (`View.broken`) are never chosen again.
+4.  Servers that may never be hit (`View.protected`) are never chosen.  A target that means one of them hits nobody.
 
-Example: n3 leads, and led before is n1:
+Example: n3 leads, and n1 led before it:
 
     >>> view = View(servers=("n1", "n2", "n3"), leader="n3", previous_leaders=("n1",))
     >>> pick("previous-leader", view, rng_of(7, "f4"))
@@ -33,9 +33,9 @@ class View(msgspec.Struct, frozen=True):
     """What the controller knows of the ensemble when a fault starts.
 
     `servers` are all host names in the order of their sids.  `leader` is the established leader (the latest epoch's,
-    if two say so), `elected` the server that most lately won a vote, established or not, `previous_leaders` those who
+    if two say so), `elected` the server that most recently won a vote, established or not, `previous_leaders` those who
     were established before, the latest first.  `observers` never count for a majority.  `broken` are held by faults
-    that last until the end's second act, `spared` may never be hit, `down` do not run.  `by_age` are all servers, first
+    that last until full recovery, `protected` may never be hit, `down` do not run.  `by_age` are all servers, first
     the one that was started or stopped the longest ago.  `reporter` reported the event that the fault waited for.
     `absent` are not known to serve under an established leader; only limits use them (`nemesis.limits`).
     """
@@ -63,8 +63,8 @@ class View(msgspec.Struct, frozen=True):
 
 
 REPORTER = "reporter"
-_MEANS = {"leader": "leader", "majority-with-leader": "leader", "elected": "elected", REPORTER: "reporter"}
-"""Words that mean a certain server, and the field of the view that says which."""
+_VIEW_FIELDS = {"leader": "leader", "majority-with-leader": "leader", "elected": "elected", REPORTER: "reporter"}
+"""Targets that mean one specific server, and the field of the view that says which."""
 
 
 class Targets(NamedTuple):
@@ -77,112 +77,112 @@ def rng_of(seed: int, fault_id: str) -> random.Random:
     return random.Random(f"{seed}/{fault_id}")
 
 
-def pick(word: str, view: View, rng: random.Random) -> Targets:
-    """The servers that `word` means now; none for "" and when nobody is left.  ValueError: no such word."""
-    if not word:
+def pick(target: str, view: View, rng: random.Random) -> Targets:
+    """The servers that `target` means now; none for "" and when nobody is left.  ValueError: no such target."""
+    if not target:
         return Targets((), "")
-    if word not in TARGETS:
-        raise ValueError(f"there is no target {word!r}; there are: {', '.join(TARGETS)}")
-    if word in _MEANS and (meant := getattr(view, _MEANS[word])) in view.protected:
-        return Targets((), f"{word} ({meant}, which may never be hit)")
-    left = [server for server in view.servers if server not in view.broken | view.protected]
-    if not left:
-        return Targets((), f"{word} (every server is broken for good, or may never be hit)")
-    hosts, why_not = TARGETS[word](view, left, rng)
+    if target not in TARGETS:
+        raise ValueError(f"there is no target {target!r}; there are: {', '.join(TARGETS)}")
+    if target in _VIEW_FIELDS and (server_meant := getattr(view, _VIEW_FIELDS[target])) in view.protected:
+        return Targets((), f"{target} ({server_meant}, which may never be hit)")
+    candidates = [server for server in view.servers if server not in view.broken | view.protected]
+    if not candidates:
+        return Targets((), f"{target} (every server is permanently broken, or may never be hit)")
+    hosts, fallback = TARGETS[target](view, candidates, rng)
     order = {server: index for index, server in enumerate(view.servers)}
-    return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{word} ({why_not})" if why_not else word)
+    return Targets(tuple(sorted(hosts, key=order.__getitem__)), f"{target} ({fallback})" if fallback else target)
 
 
-# ---- the words: (view, servers left, rng) -> (hosts, why the word itself could not be had) ----
+# ---- the targets: (view, candidates, rng) -> (hosts, why it fell back, if it did) ----
 
 Choice = tuple[Sequence[str], str]
 
 
-def leader(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The established leader; if there is none, the one just elected, then any server that runs."""
-    if view.leader in left:
+    if view.leader in candidates:
         return [str(view.leader)], ""
-    if view.elected in left:
+    if view.elected in candidates:
         return [str(view.elected)], "nobody is established: the one just elected"
-    return _any(view, left, rng), "nobody leads: a random one"
+    return _pick_one(view, candidates, rng), "nobody leads: a random one"
 
 
-def elected(view: View, left: Sequence[str], rng: random.Random) -> Choice:
-    """The server that most lately won a vote, whether established or not."""
-    if view.elected in left:
+def elected(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The server that most recently won a vote, whether established or not."""
+    if view.elected in candidates:
         return [str(view.elected)], ""
-    return leader(view, left, rng)[0], "nobody was just elected"
+    return leader(view, candidates, rng)[0], "nobody was just elected"
 
 
-def previous_leader(view: View, left: Sequence[str], rng: random.Random) -> Choice:
-    """The latest of those that were established before the leader of now."""
+def previous_leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
+    """The latest of those that were established before the current leader."""
     for server in view.previous_leaders:
-        if server in left and server != view.leader:
+        if server in candidates and server != view.leader:
             return [server], ""
-    return _any(view, left, rng), "nobody led before: a random one"
+    return _pick_one(view, candidates, rng), "nobody led before: a random one"
 
 
-def follower(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def follower(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One server that does not lead."""
-    others = [server for server in left if server != view.leader]
+    others = [server for server in candidates if server != view.leader]
     if not others:
-        return _any(view, left, rng), "only the leader is left"
-    return _any(view, others, rng), ""
+        return _pick_one(view, candidates, rng), "only the leader is left"
+    return _pick_one(view, others, rng), ""
 
 
-def followers(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def followers(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Every server that does not lead."""
-    others = [server for server in left if server != view.leader]
-    return (others, "") if others else (list(left), "only the leader is left")
+    others = [server for server in candidates if server != view.leader]
+    return (others, "") if others else (list(candidates), "only the leader is left")
 
 
-def majority(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def majority(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """A random smallest majority of the voters."""
-    return _some(view, left, rng, view.majority, ())
+    return _pick_voters(view, candidates, rng, view.majority, ())
 
 
-def majority_with_leader(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def majority_with_leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """A smallest majority of the voters, the leader among them."""
-    first = leader(view, left, rng)
-    return _some(view, left, rng, view.majority, first[0])[0], first[1]
+    first = leader(view, candidates, rng)
+    return _pick_voters(view, candidates, rng, view.majority, first[0])[0], first[1]
 
 
-def majority_without_leader(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def majority_without_leader(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """A smallest majority of the voters, without the leader."""
-    first = leader(view, left, rng)
-    others = [server for server in left if server not in first[0]]
-    return _some(view, others, rng, view.majority, ())[0], first[1]
+    first = leader(view, candidates, rng)
+    others = [server for server in candidates if server not in first[0]]
+    return _pick_voters(view, others, rng, view.majority, ())[0], first[1]
 
 
-def minority(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def minority(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """As many voters, at random, as may be missing while a majority is left."""
-    return _some(view, left, rng, len(view.voters) - view.majority, ())
+    return _pick_voters(view, candidates, rng, len(view.voters) - view.majority, ())
 
 
-def random_one(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def random_one(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One server, any."""
-    return _any(view, left, rng), ""
+    return _pick_one(view, candidates, rng), ""
 
 
-def oldest(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def oldest(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The server that was started or stopped the longest ago: hit again and again, it is each server in turn."""
-    return next(([server] for server in view.by_age if server in left), _any(view, left, rng)), ""
+    return next(([server] for server in view.by_age if server in candidates), _pick_one(view, candidates, rng)), ""
 
 
-def voter(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def voter(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """One voter, any."""
-    voters = [server for server in left if server not in view.observers]
-    return _any(view, voters or left, rng), "" if voters else "no voter is left"
+    voters = [server for server in candidates if server not in view.observers]
+    return _pick_one(view, voters or candidates, rng), "" if voters else "no voter is left"
 
 
-def reporter(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def reporter(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """The server that reported the event that the fault waits for (`when`)."""
-    return [server for server in left if server == view.reporter], ""
+    return [server for server in candidates if server == view.reporter], ""
 
 
-def all_servers(view: View, left: Sequence[str], rng: random.Random) -> Choice:
+def all_servers(view: View, candidates: Sequence[str], rng: random.Random) -> Choice:
     """Every server."""
-    return list(left), ""
+    return list(candidates), ""
 
 
 TARGETS: dict[str, Callable[[View, Sequence[str], random.Random], Choice]] = {
@@ -203,19 +203,19 @@ TARGETS: dict[str, Callable[[View, Sequence[str], random.Random], Choice]] = {
 }
 
 
-def _any(view: View, left: Sequence[str], rng: random.Random) -> list[str]:
+def _pick_one(view: View, candidates: Sequence[str], rng: random.Random) -> list[str]:
     """One of them, a voter that runs if there is one: a fault on a server that is down already changes nothing."""
-    for fit in (
-        [server for server in left if server not in view.down and server not in view.observers],
-        [server for server in left if server not in view.down],
+    for preferred in (
+        [server for server in candidates if server not in view.down and server not in view.observers],
+        [server for server in candidates if server not in view.down],
     ):
-        if fit:
-            return [rng.choice(fit)]
-    return [rng.choice(list(left))]
+        if preferred:
+            return [rng.choice(preferred)]
+    return [rng.choice(list(candidates))]
 
 
-def _some(view: View, left: Sequence[str], rng: random.Random, count: int, first: Sequence[str]) -> Choice:
-    voters = [server for server in left if server not in view.observers and server not in first]
+def _pick_voters(view: View, candidates: Sequence[str], rng: random.Random, count: int, first: Sequence[str]) -> Choice:
+    voters = [server for server in candidates if server not in view.observers and server not in first]
     rng.shuffle(voters)
     hosts = [*first, *voters][:count]
     return hosts, "" if len(hosts) == count else f"only {len(hosts)} of {count} are left"

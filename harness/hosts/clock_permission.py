@@ -3,7 +3,7 @@
 The rules:
 
 1.  What the host itself shows counts, never its name: its kernel is not this machine's, the clock is not shared with a
-    machine around it, and no service there sets it (`nemesis.injector.capabilities.own_clock`).
+    machine around it, and no service there sets it (`nemesis.injector.capabilities.why_clock_is_shared`).
 2.  --allow-host-clock is needed on any host, also on those that Onethrone made.
 """
 

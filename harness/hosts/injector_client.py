@@ -39,7 +39,7 @@ from onethrone.harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
 from onethrone.harness.hosts.reboots import Boots
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.nemesis.injector.deadlines import Pace
+from onethrone.nemesis.injector.deadlines import DeadlineScale
 from onethrone.nemesis.injector.relay import NO_INJECTOR
 
 LOG = logging.getLogger(__name__)
@@ -122,7 +122,7 @@ class Injector:
         the host is lost.
         """
         self.host = remote.name
-        self.slowness, self._pace = remote.slowness, Pace(remote.slowness, lease_s)
+        self.slowness, self._pace = remote.slowness, DeadlineScale(remote.slowness, lease_s)
         self.clock = HostClock()
         self.wall_clock = WallClock()
         self.lines_window_ns = (0, 0)
@@ -483,10 +483,10 @@ class Injector:
         if pending is None:
             return
         if pending.sendings == 1:  # of a request sent twice nobody knows which sending was answered
-            still = self.clock.exchange(pending.sent_ns, message["heard"], message["sent"], received)
+            still = self.clock.exchange(pending.sent_ns, message["received"], message["sent"], received)
             if still is not None and self._on_event is not None:
                 self._on_event(self.host, {"event": STOOD_STILL, **still._asdict()})
-        began, error = self._within(pending.sent_ns, message.get("began") or message["heard"], received)
+        began, error = self._within(pending.sent_ns, message.get("began") or message["received"], received)
         done, _ = self._within(pending.sent_ns, message.get("done") or message["sent"], received)
         pending.settle(
             Answer(

@@ -22,7 +22,7 @@ BETWEEN_NS = 1_000_000_000
 END_BYTES = 4 << 20
 """Maximum number of bytes of each log that are saved from a power cut.  The kernel writes what is older than 30 s."""
 
-_TIMES = ("sent", "heard", "began", "done", "since", "host_time")
+_TIMES = ("sent", "received", "began", "done", "since", "host_time")
 """The fields of an injector's message that are times of its host's monotonic clock."""
 
 

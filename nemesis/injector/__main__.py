@@ -1,8 +1,10 @@
-"""`serve` makes a resident of itself, `attach` relays to it, and `capabilities` says what this host can do.  `heal`
-undoes what a resident left that was killed together with its guardian.  `clean` does so for all runs below a folder.
+"""The injector's commands.
 
-python3 onethrone-injector.pyz serve --dir /run/onethrone --lease 30
-{"ready": 812, "already": false}
+`serve` starts the daemon, `attach` relays to it, and `capabilities` prints what this host can do.  `heal` undoes what a
+daemon left that was killed together with its watchdog.  `clean` does so for all runs below a folder.
+
+    python3 onethrone-injector.pyz serve --dir /run/onethrone --lease 30
+    {"ready": 812, "already": false}
 """
 
 from __future__ import annotations
@@ -15,46 +17,48 @@ import select
 import socket
 import sys
 import time
-from typing import Callable, Dict, List, Optional
+from typing import Callable
 
 from onethrone.nemesis.injector import relay
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 
-WRONG_USAGE = 254
+USAGE_ERROR = 254
 FAILED = 255
 
 
-def main(arguments: Optional[List[str]] = None) -> int:
+def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="onethrone-injector", description=__doc__)
     parser.add_argument("command", choices=("serve", "attach", "capabilities", "heal", "clean"))
     parser.add_argument("--dir", required=True, help="the injector's own folder on this host")
-    parser.add_argument("--lease", type=float, default=30.0, help="seconds without a word until every fault is undone")
+    parser.add_argument(
+        "--lease", type=float, default=30.0, help="seconds without a request until every fault is undone"
+    )
     parser.add_argument("--slowness", type=float, default=1.0, help="how many times as long each step may take")
-    parser.add_argument("--force", action="store_true", help="clean: end the runs that are at work, too")
+    parser.add_argument("--force", action="store_true", help="clean: stop active runs, too")
     options = parser.parse_args(arguments)
     for name, low, high, unit in (("lease", 0.2, 86400, " seconds"), ("slowness", 1, 100, "")):
         if not low <= vars(options)[name] <= high:
-            return _fail("--%s: %g is not from %g to %g%s" % (name, vars(options)[name], low, high, unit), WRONG_USAGE)
-    PACE.slowness, PACE.lease_s = options.slowness, options.lease
+            return _fail("--%s: %g is not from %g to %g%s" % (name, vars(options)[name], low, high, unit), USAGE_ERROR)
+    DEADLINES.slowness, DEADLINES.lease_s = options.slowness, options.lease
     folder = os.path.abspath(options.dir)
     try:
         os.makedirs(folder, mode=0o700, exist_ok=True)
     except OSError as error:
-        return _fail("--dir: %s: %s" % (folder, error.strerror), WRONG_USAGE)
+        return _fail("--dir: %s: %s" % (folder, error.strerror), USAGE_ERROR)
     if options.command == "attach":
         return attach(os.path.join(folder, "socket"))
     # Only now: while a relay starts, the lease runs, and a slow host takes seconds to import the rest.
     from onethrone.nemesis.injector import capabilities, leftovers, watchdog
 
-    answers: Dict[str, Callable[[], object]] = {
-        "capabilities": capabilities.probe_at_once,
+    commands: dict[str, Callable[[], object]] = {
+        "capabilities": capabilities.probe_all,
         "heal": lambda: watchdog.heal_folder(folder),
         "clean": lambda: leftovers.clean(folder, options.force),
     }
-    if options.command in answers:
+    if options.command in commands:
         try:
-            print(json.dumps(answers[options.command]()))
+            print(json.dumps(commands[options.command]()))
         except OSError as error:
             return _fail(str(error), FAILED)
         return 0
@@ -62,78 +66,78 @@ def main(arguments: Optional[List[str]] = None) -> int:
 
 
 def attach(path: str) -> int:
-    """Relays between our standard streams and the resident that listens at `path`, until either ends."""
+    """Relays between our standard streams and the daemon that listens at `path`, until either ends."""
     try:
-        why = relay.relay(path)
+        error_text = relay.relay(path)
     except OSError as error:
         return _fail("there is no injector at %s: %s" % (path, error.strerror), relay.NO_INJECTOR)
-    return _fail(why, FAILED) if why else 0
+    return _fail(error_text, FAILED) if error_text else 0
 
 
 def serve(folder: str, lease_s: float) -> int:
-    """Prints one line when the resident is up, or says why it is not."""
+    """Prints one line when the daemon is up, or says why it is not."""
     path = os.path.join(folder, "socket")
     if len(path.encode()) > 100:
-        return _fail("--dir: %s is too long for a Unix socket's path" % folder, WRONG_USAGE)
-    reading, writing = os.pipe()
+        return _fail("--dir: %s is too long for a Unix socket's path" % folder, USAGE_ERROR)
+    read_fd, write_fd = os.pipe()
     if os.fork() == 0:
         os.setsid()
         if os.fork() == 0:
-            os.close(reading)
-            _become_resident(folder, path, lease_s, writing)
+            os.close(read_fd)
+            _become_daemon(folder, path, lease_s, write_fd)
         os._exit(0)
-    os.close(writing)
+    os.close(write_fd)
     os.wait()
-    said, until = b"", time.monotonic() + PACE.stretched(20)
-    while not said.endswith(b"\n") and select.select([reading], [], [], max(0.0, until - time.monotonic()))[0]:
-        chunk = os.read(reading, 4096)
+    output, until = b"", time.monotonic() + DEADLINES.scaled(20)
+    while not output.endswith(b"\n") and select.select([read_fd], [], [], max(0.0, until - time.monotonic()))[0]:
+        chunk = os.read(read_fd, 4096)
         if not chunk:
             break
-        said += chunk
-    if not said.endswith(b"\n"):
+        output += chunk
+    if not output.endswith(b"\n"):
         return _fail("the injector did not come up: see %s" % os.path.join(folder, "injector.log"), FAILED)
-    answer = json.loads(said)
+    answer = json.loads(output)
     if "error" in answer:
         return _fail(answer["error"], FAILED)
     print(json.dumps(answer), flush=True)
     return 0
 
 
-def _become_resident(folder: str, path: str, lease_s: float, writing: int) -> None:
+def _become_daemon(folder: str, path: str, lease_s: float, write_fd: int) -> None:
     """Never returns."""
     import traceback
 
     from onethrone.nemesis.injector import net
 
-    def say(answer: object) -> None:
-        os.write(writing, json.dumps(answer).encode() + b"\n")
-        os.close(writing)
+    def report(answer: object) -> None:
+        os.write(write_fd, json.dumps(answer).encode() + b"\n")
+        os.close(write_fd)
 
     code = FAILED
     try:
-        _leave_the_channel(folder)
-        alone = net.alone()
-        if alone is None:
-            pid = _resident_here(path)
-            say({"ready": pid, "already": True} if pid is not None else {"error": _ANOTHER})
+        _detach_from_channel(folder)
+        lock = net.lock_host()
+        if lock is None:
+            pid = _daemon_pid(path)
+            report({"ready": pid, "already": True} if pid is not None else {"error": _ANOTHER_INJECTOR})
         else:
-            _serve_alone(folder, path, lease_s, say)
+            _run_daemon(folder, path, lease_s, report)
         code = 0
-    except BaseException as error:  # noqa: BLE001 - the last chance to say anything
+    except BaseException as error:  # noqa: BLE001 - the last chance to report anything
         traceback.print_exc()
         with contextlib.suppress(OSError):
-            say({"error": "the injector did not come up: %s" % error})
+            report({"error": "the injector did not come up: %s" % error})
     finally:
         os._exit(code)
 
 
-_ANOTHER = (
-    "another injector, of another folder, is at work on this host; it goes by itself when its controller has been "
+_ANOTHER_INJECTOR = (
+    "another injector, of another folder, is running on this host; it exits by itself when its controller has been "
     "silent for two leases"
 )
 
 
-def _leave_the_channel(folder: str) -> None:
+def _detach_from_channel(folder: str) -> None:
     """No descriptor of the SSH channel stays open, or sshd would wait for us."""
     os.chdir(folder)
     os.umask(0o077)
@@ -145,30 +149,30 @@ def _leave_the_channel(folder: str) -> None:
     os.close(log)
 
 
-def _serve_alone(folder: str, path: str, lease_s: float, say: Callable[[object], None]) -> None:
-    from onethrone.nemesis.injector.daemon import Resident
+def _run_daemon(folder: str, path: str, lease_s: float, report: Callable[[object], None]) -> None:
+    from onethrone.nemesis.injector.daemon import Daemon
     from onethrone.nemesis.injector.leftovers import abandon, still_broken
-    from onethrone.nemesis.injector.watchdog import Guard
+    from onethrone.nemesis.injector.watchdog import Watchdog
 
     stuck = still_broken(os.path.dirname(os.path.dirname(folder)))
     if stuck:
-        say({"error": "an earlier run left this host broken: %s; repair that first" % "; ".join(stuck)})
+        report({"error": "an earlier run left this host broken: %s; repair that first" % "; ".join(stuck)})
         return
     with contextlib.suppress(FileNotFoundError):
         os.unlink(path)
-    guard = Guard(folder, lease_s)
+    guard = Watchdog(folder, lease_s)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     listener.bind(path)
     listener.listen(4)
-    resident = Resident(folder, listener, guard, lease_s)
+    daemon = Daemon(folder, listener, guard, lease_s)
     with open("pid", "w", encoding="ascii") as stream:
         stream.write("%d\n" % os.getpid())
-    with contextlib.suppress(Refused):  # a host without nft can still kill, pause and bend clocks
-        resident.host.rules.nft.warm_up()
-    say({"ready": os.getpid(), "already": False})
+    with contextlib.suppress(Refused):  # a host without nft can still kill, pause and skew clocks
+        daemon.host.rules.nft.warm_up()
+    report({"ready": os.getpid(), "already": False})
     try:
-        resident.serve()
-        if resident.leases_lost == 2:
+        daemon.serve()
+        if daemon.leases_lost == 2:
             abandon(folder)
     finally:
         for name in (path, "pid"):
@@ -176,8 +180,8 @@ def _serve_alone(folder: str, path: str, lease_s: float, say: Callable[[object],
                 os.unlink(name)
 
 
-def _resident_here(path: str) -> Optional[int]:
-    """The pid of the resident of this folder, if it listens."""
+def _daemon_pid(path: str) -> int | None:
+    """The pid of the daemon of this folder, if it listens."""
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
             sock.settimeout(2)
@@ -188,8 +192,8 @@ def _resident_here(path: str) -> Optional[int]:
         return None
 
 
-def _fail(what: str, code: int) -> int:
-    print("onethrone-injector: " + what, file=sys.stderr)
+def _fail(message: str, code: int) -> int:
+    print("onethrone-injector: " + message, file=sys.stderr)
     return code
 
 

@@ -1,17 +1,18 @@
-"""Deeds: what faults do to this host, one class for each request (`do`) that begins a fault.
+"""Actions: what faults do to this host.  There is one class for each request (`do`) that starts a fault.
 
-The model.  A kind of fault makes requests (`nemesis.kinds`, `orders`), and a deed carries them out.  By fault it holds
-things here: rules of the network, servers down, servers paused, a bent clock.  `DEEDS` has one under each request's
-name; several kinds may share one.  The rules:
+The model.  A kind of fault builds requests (`Kind.requests`), and an action applies them.  For each fault an action
+holds something here: firewall rules, servers that are down or paused, a skewed clock.  `ACTIONS` maps the names of
+requests to actions; several kinds may share one.  The rules:
 
-1.  `begin` returns when it has read back that the fault is in effect, with the evidence.  It tells the guardian what
-    would have to be undone before it does anything.
-2.  If `begin` raises Refused, the caller gives the fault back.
-3.  `give_back` returns what it verified, or nothing where the fault held nothing.
-4.  What another fault holds too stays held.
-5.  Every wait is a `yield` of seconds: the resident answers others in the meantime.
+1.  `apply` returns the evidence once it has read back that the fault is in effect.  Before it changes anything, it
+    sends the watchdog what would have to be undone.
+2.  If `apply` raises Refused, the caller undoes the fault.
+3.  `undo` returns what it verified, or nothing if the fault held nothing.
+4.  Whatever a second fault holds too stays held.
+5.  Every wait is a `yield` of seconds, so the daemon can serve other requests meanwhile.
+6.  A server may exit because it cannot write.  It is restarted when the last fault of its disk is over.
 
-Example: `PauseDeed` stops the server in `begin` and lets it go on in `give_back`; it stands in `DEEDS` under "pause".
+Example: `PauseAction`, registered as "pause", stops the server in `apply` and resumes it in `undo`.
 """
 
 from __future__ import annotations
@@ -21,38 +22,66 @@ import socket
 import subprocess
 import tempfile
 import time
-from typing import Any, Dict, Generator, List, Optional, Set, Type
+from collections.abc import Generator
+from typing import Any
 
 from onethrone.nemesis.injector import capabilities, faketime, net, queues, tcp_retries, wall_clock
-from onethrone.nemesis.injector.deadlines import PACE
-from onethrone.nemesis.injector.deed import Deed
-from onethrone.nemesis.injector.disk_deeds import DiskDeed, FillDeed, LieDeed
-from onethrone.nemesis.injector.errors import Refused
+from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
-from onethrone.nemesis.injector.processes import Op, ServerProcess
+from onethrone.nemesis.injector.mapped_disk import TICK_MS
+from onethrone.nemesis.injector.processes import Operation, ServerProcess
 
 CLOCK_GAP_S = 0.06
-"""Seconds between the two readings that show a clock's rate: long against the blur of a reading, short to wait for."""
-ASKING_S = 5.0
-"""Maximum seconds for a server to answer that it was asked to step down."""
+"""Seconds between the two readings that measure a clock's rate: much longer than the error of a reading."""
+STEP_DOWN_S = 5.0
+"""Maximum seconds for a server to answer a request to step down."""
 ANSWER_BYTES = 400
-"""How much of its answer is evidence."""
+"""Maximum bytes of that answer in the evidence."""
 DRIFT_STEP_S = 0.05
 """Seconds between two steps of a host's clock that drifts."""
-DRIFT_SHOWS_S = 0.25
+DRIFT_VERIFY_S = 0.25
 """Seconds until a drift is read back."""
-CLOCK_SETTLES_S = 5.0
-"""Maximum seconds to look for two readings between which no other fault bends the same clock."""
+CLOCK_RETRY_S = 5.0
+"""Maximum seconds to retry for two readings between which no other fault changes the clock."""
+FILL_S = 2.0
+"""Maximum seconds to retry filling the disk, which fails if the server writes at that instant."""
 
 
-class NetDeed(Deed):
-    """`net`: packets to or from addresses are dropped, lost, late, ...; with `flap`, now and then."""
+class Action:
+    """One way to inject a fault on this host, and to undo it."""
+
+    def __init__(self, host: Host) -> None:
+        self.host = host
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        """Inject the fault, verify it, and return the evidence.  Raises Refused."""
+        raise NotImplementedError
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        """Release what the fault holds.  `retry`: an earlier undo could not be verified.
+
+        Raises Refused if this one cannot be verified either.
+        """
+        raise NotImplementedError
+
+    def faults(self) -> set[str]:
+        """The ids of the faults that hold something."""
+        raise NotImplementedError
+
+    def heal(self) -> Operation:
+        """Undo all faults, but start no server.  Raises Refused."""
+        raise NotImplementedError
+
+
+class NetAction(Action):
+    """`net`: packets to or from some addresses are dropped, lost or delayed; with `flap`, intermittently."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)
-        self._toggles: Dict[str, List[int]] = {}
+        self._toggles: dict[str, list[int]] = {}
 
-    def begin(self, request: Dict[str, Any]) -> Op:
+    def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, links = request["fault"], net.check_links(request.get("links"))
         flap = request.get("flap")
         if flap is not None:
@@ -61,7 +90,7 @@ class NetDeed(Deed):
                 raise Refused("flap: cut_ms and whole_ms have to be from 10 to 60000")
         yield from ()
         queues.check_routes([address for address in links if address in request.get("routed", ())])
-        verified = set_net(self.host, fault_id, net.NetFault(self._queued(fault_id, links)))
+        verified = set_net(self.host, fault_id, net.NetFault(self._with_queues(fault_id, links)))
         if fault_id in self.host.queues.faults:
             verified["queues"] = len(self.host.queues.faults[fault_id])
         if flap is not None:
@@ -69,19 +98,19 @@ class NetDeed(Deed):
             self.host.later(flap["cut_ms"] / 1000, lambda: self._toggle(fault_id, flap))
         return verified
 
-    def _queued(self, fault_id: str, links: Dict[str, net.Link]) -> Dict[str, net.Link]:
-        """The links, those that need a queue with the class of one that is made for them."""
+    def _with_queues(self, fault_id: str, links: dict[str, net.Link]) -> dict[str, net.Link]:
+        """The links, where each one that needs a queue is replaced by the class of a new queue."""
         slow = {address: link for address, link in links.items() if set(link) & set(queues.VERBS)}
         if not slow:
             return links
         planned = self.host.queues.plan(slow)
-        self.host.tell_guardian(table=True, devices=[queue.device for queue in planned.values()])
+        self.host.update_watchdog(table=True, devices=[queue.device for queue in planned.values()])
         self.host.queues.add(fault_id, planned)
         others = {address: link for address, link in links.items() if address not in slow}
         return {**others, **{address: {"class": queue.classid} for address, queue in planned.items()}}
 
-    def _toggle(self, fault_id: str, flap: Dict[str, float]) -> None:
-        """A flap's timer: cut what is whole, or make whole what is cut; ends with the fault."""
+    def _toggle(self, fault_id: str, flap: dict[str, float]) -> None:
+        """The timer of a flap: cuts or restores the links, until the fault is undone."""
         fault = self.host.rules.faults.get(fault_id)
         if fault is None or fault_id not in self._toggles:
             return
@@ -94,13 +123,13 @@ class NetDeed(Deed):
         self.host.notify("toggle", fault=fault_id, cut=not fault.cut)
         self.host.later(flap["whole_ms" if fault.cut else "cut_ms"] / 1000, lambda: self._toggle(fault_id, flap))
 
-    def give_back(self, fault_id: str, again: bool) -> Op:
+    def undo(self, fault_id: str, retry: bool) -> Operation:
         yield from ()
-        verified: Dict[str, Any] = {}
+        verified: dict[str, Any] = {}
         if fault_id in self.host.rules.faults:
             addresses = self.host.rules.faults[fault_id].links
             verified.update(self.host.rules.set(fault_id, None))
-            silent = tcp_retries.later(addresses)
+            silent = tcp_retries.long_backoffs(addresses)
             if silent:
                 verified["silent_ms"] = silent
         if fault_id in self.host.queues.faults:
@@ -111,10 +140,10 @@ class NetDeed(Deed):
             verified["toggles"] = len(toggles)
         return verified
 
-    def faults(self) -> Set[str]:
+    def faults(self) -> set[str]:
         return {*self.host.rules.faults, *self.host.queues.faults}
 
-    def heal(self) -> Op:
+    def heal(self) -> Operation:
         yield from ()
         self._toggles = {}
         problems = []
@@ -123,21 +152,21 @@ class NetDeed(Deed):
                 heal()
             except Refused as error:
                 problems.append(str(error))
-        return _healed(problems)
+        return _raise_problems(problems)
 
 
-class ClockDeed(Deed):
+class ClockAction(Action):
     """`clock`: the server's clock jumps, runs at another rate, strobes or freezes."""
 
-    def begin(self, request: Dict[str, Any]) -> Op:
+    def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server = request["fault"], self.host.server(request)
         if server.clock is None:
-            raise Refused("%s was not started with a clock that can be bent (server: clock)" % server.name)
-        change: Dict[str, Any] = {
+            raise Refused("%s was not started with a clock that can be skewed (server: clock)" % server.name)
+        change: dict[str, Any] = {
             name: request[name] for name in ("change", "offset_ms", "rate", "period_ms") if name in request
         }
         server.clock.set(fault_id, change)
-        self.host.tell_guardian()
+        self.host.update_watchdog()
         server.nudge()
         if change["change"] == "strobe":
             self.host.later(change["period_ms"] / 1000, lambda: self._strobe(server, fault_id, change["period_ms"]))
@@ -156,39 +185,39 @@ class ClockDeed(Deed):
             return
         self.host.later(period_ms / 1000, lambda: self._strobe(server, fault_id, period_ms))
 
-    def _read_clock(self, server: ServerProcess) -> Op:
-        """Evidence of the bend in force, from the server's own clock or a probe's; Refused if it does not show."""
-        clock, until = server.clock, time.monotonic() + PACE.stretched(CLOCK_SETTLES_S)
+    def _read_clock(self, server: ServerProcess) -> Operation:
+        """Evidence of the current skew, from the server's own clock or a probe's.  Raises Refused if it is wrong."""
+        clock, until = server.clock, time.monotonic() + DEADLINES.scaled(CLOCK_RETRY_S)
         assert clock is not None
         while True:
-            who, bend = server.who, clock.bend
-            if who is None:
+            proc, skew = server.proc, clock.skew
+            if proc is None:
                 return {"pid": None, "down": True}
             address = server.definition.get("clck")
             readings = None
             if address and not server.paused:
-                readings = yield from _ask(address)
-            by = "the server" if readings else "a probe"
+                readings = yield from _query_clock(address)
+            source = "the server" if readings else "a probe"
             if readings is None:
-                readings = yield from faketime.probe(clock, who.pid, CLOCK_GAP_S)
+                readings = yield from faketime.probe(clock, proc.pid, CLOCK_GAP_S)
             # Another fault that begins or ends between the readings makes them a rate that nobody asked for.
-            same = clock.bend == bend and server.who == who
-            if same or clock.strobe_ms() is not None or time.monotonic() > until:
-                return {"pid": who.pid, **faketime.judge(readings, clock, by)}
+            unchanged = clock.skew == skew and server.proc == proc
+            if unchanged or clock.strobe_ms() is not None or time.monotonic() > until:
+                return {"pid": proc.pid, **faketime.verify_readings(readings, clock, source)}
 
-    def give_back(self, fault_id: str, again: bool) -> Op:
-        verified: Dict[str, Any] = {}
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        verified: dict[str, Any] = {}
         for server in self.host.servers.values():
-            if server.clock is not None and (again or fault_id in server.clock.faults):
+            if server.clock is not None and (retry or fault_id in server.clock.faults):
                 server.clock.undo(fault_id)
                 server.nudge()
                 verified["clock"] = yield from self._read_clock(server)
         return verified
 
-    def faults(self) -> Set[str]:
+    def faults(self) -> set[str]:
         return {fault for server in self.host.servers.values() if server.clock for fault in server.clock.faults}
 
-    def heal(self) -> Op:
+    def heal(self) -> Operation:
         yield from ()
         problems = []
         for server in self.host.servers.values():
@@ -199,23 +228,23 @@ class ClockDeed(Deed):
                 server.nudge()
             except OSError as error:
                 problems.append(str(error))
-        return _healed(problems)
+        return _raise_problems(problems)
 
 
-class HostClockDeed(Deed):
+class HostClockAction(Action):
     """`host-clock`: the host's own wall clock jumps or drifts."""
 
-    def begin(self, request: Dict[str, Any]) -> Op:
+    def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, clock, shift = request["fault"], self.host.clock, wall_clock.shift_of(request)
-        if reason := capabilities.own_clock():
+        if reason := capabilities.why_clock_is_shared():
             raise Refused(reason)
-        clock.hold(fault_id, shift)
-        self.host.tell_guardian()
-        verified = clock.put()
+        clock.add(fault_id, shift)
+        self.host.update_watchdog()
+        verified = clock.apply()
         if shift.rate != 1:
             self._drift(fault_id)
-            yield DRIFT_SHOWS_S
-            verified["ahead_later_ms"] = clock.put()["ahead_ms"]
+            yield DRIFT_VERIFY_S
+            verified["ahead_later_ms"] = clock.apply()["ahead_ms"]
         return verified
 
     def _drift(self, fault_id: str) -> None:
@@ -223,50 +252,50 @@ class HostClockDeed(Deed):
         if fault_id not in self.host.clock.faults:
             return
         try:
-            self.host.clock.put()
+            self.host.clock.apply()
         except Refused as error:
             self.host.notify("drift-failed", fault=fault_id, error=str(error))
             return
         self.host.later(DRIFT_STEP_S, lambda: self._drift(fault_id))
 
-    def give_back(self, fault_id: str, again: bool) -> Op:
+    def undo(self, fault_id: str, retry: bool) -> Operation:
         yield from ()
-        if self.host.clock.right is None or not (again or fault_id in self.host.clock.faults):
+        if self.host.clock.true_lead is None or not (retry or fault_id in self.host.clock.faults):
             return {}
         self.host.clock.faults.pop(fault_id, None)
-        return self.host.clock.put()
+        return self.host.clock.apply()
 
-    def faults(self) -> Set[str]:
+    def faults(self) -> set[str]:
         return set(self.host.clock.faults)
 
-    def heal(self) -> Op:
+    def heal(self) -> Operation:
         yield from ()
         self.host.clock.faults.clear()
-        self.host.clock.put()
+        self.host.clock.apply()
         return {}
 
 
-class PauseDeed(Deed):
-    """`pause`: the server stands still."""
+class PauseAction(Action):
+    """`pause`: the server is stopped with SIGSTOP."""
 
-    def begin(self, request: Dict[str, Any]) -> Op:
+    def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, server = request["fault"], self.host.server(request)
         server.paused.add(fault_id)
-        self.host.tell_guardian()
+        self.host.update_watchdog()
         return (yield from server.pause())
 
-    def give_back(self, fault_id: str, again: bool) -> Op:
-        verified: Dict[str, Any] = {}
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        verified: dict[str, Any] = {}
         for server in self.host.servers.values():
-            if again or fault_id in server.paused:
+            if retry or fault_id in server.paused:
                 server.paused.discard(fault_id)
                 verified.update((yield from server.resume()))
         return verified
 
-    def faults(self) -> Set[str]:
+    def faults(self) -> set[str]:
         return {fault for server in self.host.servers.values() for fault in server.paused}
 
-    def heal(self) -> Op:
+    def heal(self) -> Operation:
         problems = []
         for server in self.host.servers.values():
             server.paused.clear()
@@ -274,33 +303,33 @@ class PauseDeed(Deed):
                 yield from server.resume()
             except Refused as error:
                 problems.append(str(error))
-        return _healed(problems)
+        return _raise_problems(problems)
 
 
-class KillDeed(Deed):
+class KillAction(Action):
     """`kill`: the server is killed, or stopped gracefully; with `isolate`, the host is cut off first."""
 
-    def begin(self, request: Dict[str, Any]) -> Op:
+    def apply(self, request: dict[str, Any]) -> Operation:
         fault_id, how = request["fault"], request.get("how", "kill")
         if how not in ("kill", "stop"):
             raise Refused("how: %r is neither kill nor stop" % (how,))
         server = self.host.server(request)
-        verified: Dict[str, Any] = {}
+        verified: dict[str, Any] = {}
         if request.get("isolate"):
             verified.update(set_net(self.host, fault_id, net.NetFault({}, isolate=True)))
         server.down.add(fault_id)
         if server.attached:
-            self.host.tell_guardian()
+            self.host.update_watchdog()
         verified.update((yield from server.kill(how)))
-        self.host.tell_guardian()
+        self.host.update_watchdog()
         return verified
 
-    def give_back(self, fault_id: str, again: bool) -> Op:
-        """The server comes up into a whole network: `NetDeed` has given back the isolation.
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        """The server starts into a healed network, because `NetAction` has already undone the isolation.
 
         If it does not come up, the fault still holds it down, so that undoing it again tries again.
         """
-        verified: Dict[str, Any] = {}
+        verified: dict[str, Any] = {}
         for server in self.host.servers.values():
             if fault_id in server.down:
                 server.down.discard(fault_id)
@@ -312,81 +341,210 @@ class KillDeed(Deed):
                         raise
         return verified
 
-    def faults(self) -> Set[str]:
+    def faults(self) -> set[str]:
         return {fault for server in self.host.servers.values() for fault in server.down}
 
-    def heal(self) -> Op:
+    def heal(self) -> Operation:
         """A killed server stays down, as nobody would watch it, unless it is somebody else's."""
         problems = []
         for server in self.host.servers.values():
-            held = set(server.down)
+            holders = set(server.down)
             server.down.clear()
-            if held and server.attached:
+            if holders and server.attached:
                 try:
                     yield from self.host.bring_up(server)
                 except Refused as error:
-                    server.down.update(held)
+                    server.down.update(holders)
                     problems.append(str(error))
-        return _healed(problems)
+        return _raise_problems(problems)
 
 
-class AskDeed(Deed):
-    """`ask`: the server is asked to give up the lead.  It holds nothing."""
+class StepDownAction(Action):
+    """`step-down`: the server is asked to give up its leadership.  This holds nothing."""
 
-    def begin(self, request: Dict[str, Any]) -> Op:
+    def apply(self, request: dict[str, Any]) -> Operation:
         server = self.host.server(request)
         command = server.definition.get("step_down")
         if not command:
-            raise Refused("the server has no way to be asked")
-        if server.who is None:
+            raise Refused("the server has no command to step down")
+        if server.proc is None:
             return {"pid": None, "down": True}
         with tempfile.TemporaryFile() as output:
             try:
                 process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
             except OSError as error:
                 raise Refused("%s cannot be run: %s" % (command[0], error)) from None
-            until = time.monotonic() + PACE.stretched(ASKING_S)
+            until = time.monotonic() + DEADLINES.scaled(STEP_DOWN_S)
             while process.poll() is None and time.monotonic() < until:
                 yield 0.005
             if process.poll() is None:
                 process.kill()
                 process.wait()
-                return {"answer": None}  # it is paused, say, and may hear it later
+                return {"answer": None}  # it may be paused, and receive the request later
             output.seek(0)
             answer = output.read(ANSWER_BYTES).decode("utf-8", "replace").strip()
         if process.returncode != 0:
             raise Refused(answer or "%s: exit status %d" % (command[0], process.returncode))
         return {"answer": answer}
 
-    def give_back(self, fault_id: str, again: bool) -> Op:
+    def undo(self, fault_id: str, retry: bool) -> Operation:
         yield from ()
         return {}
 
-    def faults(self) -> Set[str]:
+    def faults(self) -> set[str]:
         return set()
 
-    def heal(self) -> Op:
+    def heal(self) -> Operation:
         yield from ()
         return {}
 
 
-DEEDS: Dict[str, Type[Deed]] = {
-    "net": NetDeed,
-    "clock": ClockDeed,
-    "host-clock": HostClockDeed,
-    "pause": PauseDeed,
-    "fill": FillDeed,
-    "disk": DiskDeed,
-    "lie": LieDeed,
-    "kill": KillDeed,
-    "ask": AskDeed,
+class DiskFullAction(Action):
+    """`fill`: the file system of the server's data is full."""
+
+    def __init__(self, host: Host) -> None:
+        super().__init__(host)
+        self._faults: set[str] = set()
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        volume, until = self.host.volume, time.monotonic() + DEADLINES.scaled(FILL_S)
+        if volume is None:
+            raise Refused("the server's data is on the host's own disk, which is never filled")
+        self._faults.add(request["fault"])
+        while True:
+            try:
+                return {"free_bytes": volume.fill()}
+            except Refused:
+                if time.monotonic() > until:
+                    raise
+            yield 0.01
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        """A server that exited meanwhile is restarted, unless another fault holds it down."""
+        volume = self.host.volume
+        if volume is None or not (retry or fault_id in self._faults):
+            return {}
+        self._faults.discard(fault_id)
+        if self._faults:
+            return {"held_full_by": sorted(self._faults)}
+        return {"free_bytes": volume.empty(), **(yield from restart_exited(self.host))}
+
+    def faults(self) -> set[str]:
+        return set(self._faults)
+
+    def heal(self) -> Operation:
+        yield from ()
+        if self._faults and self.host.volume is not None:
+            self.host.volume.empty()
+        self._faults.clear()
+        return {}
+
+
+class DiskFaultAction(Action):
+    """`disk`: each read and write of the server's disk takes longer (`delay_ms`), or no write succeeds (`fails`)."""
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        disk, delay_ms = self.host.disk, request.get("delay_ms")
+        if disk is None:
+            raise Refused("the server's data is on the host's own disk, which is never made slow or broken")
+        if disk.lying:
+            raise Refused("%s makes the disk lie" % disk.lying)
+        if request.get("fails"):
+            disk.failing.add(request["fault"])
+        elif isinstance(delay_ms, (int, float)) and delay_ms > 0:
+            disk.delays[request["fault"]] = delay_ms
+        else:
+            raise Refused("delay_ms: %r is not a number above 0" % (delay_ms,))
+        verified = yield from disk.change(disk.load_tables)
+        probe = yield from disk.write()
+        if disk.failing and not probe.error:
+            raise Refused("a write to the disk of %s succeeded" % disk.path)
+        if probe.took_ms < sum(disk.delays.values()) - TICK_MS:
+            raise Refused("a write to the disk of %s took only %.0f ms" % (disk.path, probe.took_ms))
+        return {**verified, "write_ms": probe.took_ms, "write_error": probe.error}
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        disk = self.host.disk
+        if disk is None or not (retry or fault_id in self.faults()):
+            return {}
+        disk.delays.pop(fault_id, None)
+        disk.failing.discard(fault_id)
+        verified = yield from disk.change(disk.load_tables)
+        probe = yield from disk.write()
+        if probe.error and not disk.failing:
+            raise Refused("a write to the disk of %s still fails: %s" % (disk.path, probe.error))
+        verified.update(write_ms=probe.took_ms, write_error=probe.error)
+        if not disk.failing:
+            verified.update((yield from restart_exited(self.host)))
+        return verified
+
+    def faults(self) -> set[str]:
+        disk = self.host.disk
+        return set() if disk is None else {*disk.delays, *disk.failing}
+
+    def heal(self) -> Operation:
+        if self.host.disk is not None and self.faults():
+            self.host.disk.delays.clear()
+            self.host.disk.failing.clear()
+            yield from self.host.disk.change(self.host.disk.load_tables)
+        return {}
+
+
+class LyingDiskAction(Action):
+    """`lie`: the server's disk acknowledges writes and drops them.
+
+    The kernel's cache hides that.  So the fault ends as a crash would: the server is killed, and the cache is dropped.
+    """
+
+    def apply(self, request: dict[str, Any]) -> Operation:
+        disk = self.host.disk
+        if disk is None:
+            raise Refused("the server's data is on the host's own disk, which is never made to lie")
+        if disk.lying or disk.delays or disk.failing:
+            raise Refused("another fault holds the disk of %s" % disk.path)
+        disk.lying = request["fault"]
+        try:
+            return (yield from disk.change(disk.lie))
+        except (Refused, OSError) as error:  # a plain refusal would let the checkers accuse a server that forgot
+            raise Indeterminate("%s; it may have dropped writes" % error) from None
+
+    def undo(self, fault_id: str, retry: bool) -> Operation:
+        """The fault holds the server down after this, so `KillAction` starts it again."""
+        disk = self.host.disk
+        if disk is None or disk.lying != fault_id:
+            return {}
+        for server in self.host.servers.values():
+            server.down.add(fault_id)
+            yield from server.kill("kill")
+        return (yield from disk.change(disk.drop_cache))
+
+    def faults(self) -> set[str]:
+        disk = self.host.disk
+        return {disk.lying} if disk is not None and disk.lying else set()
+
+    def heal(self) -> Operation:
+        for fault_id in self.faults():
+            yield from self.undo(fault_id, False)
+        return {}
+
+
+ACTIONS: dict[str, type[Action]] = {
+    "net": NetAction,
+    "clock": ClockAction,
+    "host-clock": HostClockAction,
+    "pause": PauseAction,
+    "fill": DiskFullAction,
+    "disk": DiskFaultAction,
+    "lie": LyingDiskAction,
+    "kill": KillAction,
+    "step-down": StepDownAction,
 }
-"""By the request's `do`.  A fault is given back in this order: the network first, servers that were down last."""
+"""By the request's `do`.  A fault is undone in this order: the network first, servers that were down last."""
 
 
-def set_net(host: Host, fault_id: str, fault: net.NetFault) -> Dict[str, Any]:
+def set_net(host: Host, fault_id: str, fault: net.NetFault) -> dict[str, Any]:
     """Put a fault of the network in force, and return what was read back.  Raises Refused; nothing is in force then."""
-    host.tell_guardian(table=True)
+    host.update_watchdog(table=True)
     try:
         return host.rules.set(fault_id, fault)
     except Refused:
@@ -394,14 +552,14 @@ def set_net(host: Host, fault_id: str, fault: net.NetFault) -> Dict[str, Any]:
         raise
 
 
-def _healed(problems: List[str]) -> Dict[str, Any]:
+def _raise_problems(problems: list[str]) -> dict[str, Any]:
     if problems:
         raise Refused("; ".join(problems))
     return {}
 
 
-def _ask(address: List[Any]) -> Generator[float, None, Optional[List[faketime.Reading]]]:
-    """Two readings of the server's own clock, by the four-letter word `clck`; None if it does not say."""
+def _query_clock(address: list[Any]) -> Generator[float, None, list[faketime.Reading] | None]:
+    """Two readings of the server's own clock, by the four-letter word `clck`; None if it does not answer."""
     readings = []
     for gap_s in (0.0, CLOCK_GAP_S):
         yield gap_s
@@ -425,8 +583,17 @@ def _ask(address: List[Any]) -> Generator[float, None, Optional[List[faketime.Re
                         yield 0.001
                     else:
                         text += chunk
-                said = json.loads(text)
-                readings.append(faketime.Reading(before, time.time_ns(), said["wall_ns"], said["monotonic_ns"]))
+                reply = json.loads(text)
+                readings.append(faketime.Reading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
             except (OSError, ValueError, KeyError):
                 return None
     return readings
+
+
+def restart_exited(host: Host) -> Operation:
+    """Start each server that exited by itself, unless a fault holds it down."""
+    verified: dict[str, Any] = {}
+    for server in host.servers.values():
+        if server.proc is None and server.wanted and not server.down:
+            verified.update((yield from host.bring_up(server)))
+    return verified

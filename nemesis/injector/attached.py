@@ -1,7 +1,7 @@
-"""A server that somebody else runs: found, hit, and given back to whoever runs it.
+"""A server that somebody else runs: found, faulted, and restored.
 
-The model.  systemd, a container engine or a script has started the server, and may start it again at any time.  They
-are asked by commands, which the controller names:
+The model.  systemd, a container engine or a script has started the server, and may start it again at any time.  The
+controller names the commands to use:
 
     find      prints the number of the server's process
     start     starts it again; null: nobody knows how, and then it is never killed
@@ -11,12 +11,12 @@ are asked by commands, which the controller names:
 The rules:
 
 1.  The server ends by a fault alone, and is started again when that is over: also when the lease runs out, when the
-    injector ends, and (by the guardian) when that is killed.
+    injector ends, and (by the watchdog) when that is killed.
 2.  Signals go to the server's process and to all that descend from it.
 3.  Every command has a deadline, and is killed after it.
 4.  Where a text `log` is given, a line there says that the process is gone.  It comes a moment later, after the last
     lines of the server itself, and before the server is started again.
-5.  A server that could not be started again stays in the guardian's state, so `heal` tries again, and reports it.
+5.  A server that could not be started again stays in the watchdog's state, so `heal` tries again, and reports it.
 """
 
 from __future__ import annotations
@@ -28,28 +28,29 @@ import signal
 import subprocess
 import tempfile
 import time
-from typing import Any, Callable, Dict, Generator, List, Optional, Tuple
+from collections.abc import Generator
+from typing import Any, Callable
 
 from onethrone.nemesis.injector import linux
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.processes import DEFAULT_STOP_S, Op, ServerProcess
+from onethrone.nemesis.injector.processes import DEFAULT_STOP_S, Operation, ServerProcess
 from onethrone.nemesis.injector.triggers import Later
 
-LOOK_S = 0.05
-"""Seconds between two looks at whether the process is there."""
+POLL_S = 0.05
+"""Seconds between two checks that the process exists."""
 FIND_S = 0.5
-"""Seconds between two questions for a process that is not."""
+"""Seconds between two searches for a process that is missing."""
 COMMAND_S = 10.0
 """Maximum seconds of a command."""
 UP_S = 15.0
 """Maximum seconds for the server to be up again."""
 LAST_LINES_S = 0.3
 """Seconds that the last lines of a process may take into the log."""
-SAID_BYTES = 300
-MARK = "onethrone> "
+OUTPUT_BYTES = 300
+LOG_PREFIX = "onethrone> "
 
-Work = Generator[float, None, Any]
+Task = Generator[float, None, Any]
 
 
 class AttachedServer(ServerProcess):
@@ -60,177 +61,177 @@ class AttachedServer(ServerProcess):
     def __init__(
         self,
         folder: str,
-        definition: Dict[str, Any],
+        definition: dict[str, Any],
         notify: Callable[..., None],
         later: Later,
-        tell_guardian: Callable[[], None],
+        update_watchdog: Callable[[], None],
     ) -> None:
         super().__init__(folder, definition, notify)
         self.wanted = True
         self._later = later
-        self._tell_guardian = tell_guardian
+        self._update_watchdog = update_watchdog
         self._last_lines_until = 0.0
         self._starting = False
-        """It was asked to start, and has not been seen since."""
+        """A start was requested, and the process has not been seen since."""
 
-    def watch(self) -> Op:
-        """Find it, and notice from now on when it goes and comes.  Raises Refused if it does not run."""
+    def watch(self) -> Operation:
+        """Find the process, and monitor it from now on.  Raises Refused if it is not running."""
         if not (yield from self._find()):
             raise Refused("%s does not run" % self.definition["what"])
-        self._go_on(self._watch())
-        assert self.who is not None
-        return {"pid": self.who.pid}
+        self._run_in_background(self._watch())
+        assert self.proc is not None
+        return {"pid": self.proc.pid}
 
-    def start(self) -> Op:
+    def start(self) -> Operation:
         """Raises Refused if it does not come up."""
-        if self.who is None and self.down:
+        if self.proc is None and self.down:
             return {"pid": None, "held_down_by": sorted(self.down)}
         self._starting = True
         while time.monotonic() < self._last_lines_until:
             yield 0.02
         if (yield from self._find()):
-            assert self.who is not None
-            return {"pid": self.who.pid, "already": True}
-        what, command = self.definition["what"], self.definition["start"]
+            assert self.proc is not None
+            return {"pid": self.proc.pid, "already": True}
+        description, command = self.definition["what"], self.definition["start"]
         if not command:
-            raise Refused("%s has ended, and nobody said how it is started again" % what)
-        until = time.monotonic() + PACE.stretched(UP_S)
-        code, said = yield from _output(command, PACE.stretched(UP_S))
+            raise Refused("%s has exited, and there is no command to start it" % description)
+        until = time.monotonic() + DEADLINES.scaled(UP_S)
+        code, printed = yield from _output(command, DEADLINES.scaled(UP_S))
         while not (yield from self._find()):
             if self.down:  # another fault has it down since, and may have cancelled its start
                 return {"pid": None, "held_down_by": sorted(self.down)}
             if code or time.monotonic() > until:
-                raise Refused("%s does not start again: %s" % (what, said or "there is no process of it"))
-            yield LOOK_S
-        assert self.who is not None
+                raise Refused("%s does not start again: %s" % (description, printed or "there is no process of it"))
+            yield POLL_S
+        assert self.proc is not None
         if self.paused:
-            yield from self._stop_threads(self.who)
-        return {"pid": self.who.pid, "paused": bool(self.paused)}
+            yield from self._stop_threads(self.proc)
+        return {"pid": self.proc.pid, "paused": bool(self.paused)}
 
-    def kill(self, how: str) -> Op:
+    def kill(self, how: str) -> Operation:
         """Returns when it is gone, and does not come back by itself."""
-        who, hold = self.who, self.definition["hold"]
+        proc, hold = self.proc, self.definition["hold"]
         if not self.definition["start"]:
-            raise Refused("%s is not killed, as nobody said how it is started again" % self.definition["what"])
-        self._asked, self._starting = how, False
-        if who is not None:
+            raise Refused("%s is not killed, because there is no command to start it" % self.definition["what"])
+        self._requested_stop, self._starting = how, False
+        if proc is not None:
             if how == "stop":
-                yield from self._stop(who)
-            escalated = how == "stop" and linux.alive(who)
-            self._signal(who, signal.SIGKILL)
-            until = time.monotonic() + PACE.stretched(COMMAND_S)
-            while self._lives():
+                yield from self._stop(proc)
+            escalated = how == "stop" and linux.alive(proc)
+            self._signal(proc, signal.SIGKILL)
+            until = time.monotonic() + DEADLINES.scaled(COMMAND_S)
+            while self._is_alive():
                 if time.monotonic() > until:
-                    raise Refused("process %d is still there %g s after SIGKILL" % (who.pid, PACE.stretched(COMMAND_S)))
+                    raise Refused(
+                        "process %d is still there %g s after SIGKILL" % (proc.pid, DEADLINES.scaled(COMMAND_S))
+                    )
                 yield 0.001
         if hold:
-            code, said = yield from _output(hold, PACE.stretched(COMMAND_S))
+            code, printed = yield from _output(hold, DEADLINES.scaled(COMMAND_S))
             if code:
-                raise Refused("%s might come back by itself: %s" % (self.definition["what"], said))
-        if who is None:
+                raise Refused("%s might come back by itself: %s" % (self.definition["what"], printed))
+        if proc is None:
             return {"pid": None, "already": True}
-        return {"pid": who.pid, "gone": True, "killed_after_stop": escalated}
+        return {"pid": proc.pid, "gone": True, "killed_after_stop": escalated}
 
-    def _stop(self, who: linux.Identity) -> Generator[float, None, None]:
+    def _stop(self, proc: linux.Identity) -> Generator[float, None, None]:
         if self.definition["hold"]:
             yield from _output(self.definition["hold"], DEFAULT_STOP_S)
             return
-        self._signal(who, signal.SIGTERM)
+        self._signal(proc, signal.SIGTERM)
         until = time.monotonic() + DEFAULT_STOP_S
-        while linux.alive(who) and time.monotonic() < until:
+        while linux.alive(proc) and time.monotonic() < until:
             yield 0.005
 
-    def resume(self) -> Op:
-        """A server that ended while it stood still, perhaps by a watchdog, is started again."""
+    def resume(self) -> Operation:
+        """A server that exited while it was paused, perhaps killed by systemd, is restarted."""
         verified = yield from super().resume()
-        if self.who is None and not self.down:
+        if self.proc is None and not self.down:
             verified = yield from self.start()
         return verified
 
-    def end(self, how: str) -> Op:
+    def end(self, how: str) -> Operation:
         """The run is over: the server is as it was."""
         self.down.clear()
         self.paused.clear()
         return (yield from self.resume())
 
-    def leave(self) -> bool:
-        return not give_back(self.to_guardian())
+    def release(self) -> bool:
+        return not restore(self.watchdog_state())
 
-    def to_guardian(self) -> Dict[str, Any]:
-        """What `give_back` takes."""
-        who = None if self.who is None else list(self.who)
-        state = {"who": who, "paused": bool(self.paused), "start": None}
+    def watchdog_state(self) -> dict[str, Any]:
+        """What `restore` takes."""
+        proc = None if self.proc is None else list(self.proc)
+        state = {"who": proc, "paused": bool(self.paused), "start": None}
         if self.down or self._starting:
             state.update({key: self.definition[key] for key in ("start", "find", "program", "what")})
         return state
 
     def reap(self) -> None:
         """Notice that the process has ended."""
-        who = self.who
-        if who is None or linux.alive(who):
+        proc = self.proc
+        if proc is None or linux.alive(proc):
             return
-        asked, self._asked, self.who = self._asked, "", None
+        asked, self._requested_stop, self.proc = self._requested_stop, "", None
         self._last_lines_until = time.monotonic() + LAST_LINES_S
-        self._later(0.8 * LAST_LINES_S, lambda: self._say_gone(who))
+        self._later(0.8 * LAST_LINES_S, lambda: self._log_exit(proc))
         killed = {"how": "signal", "code": int(signal.SIGKILL)} if asked == "kill" else {"how": None, "code": None}
-        self._notify("stopped", server=self.name, pid=who.pid, asked=asked or None, **killed)
+        self._notify("stopped", server=self.name, pid=proc.pid, asked=asked or None, **killed)
 
-    def _say_gone(self, who: linux.Identity) -> None:
+    def _log_exit(self, proc: linux.Identity) -> None:
         if not self.definition["log"]:
             return
         with contextlib.suppress(OSError), open(self.definition["log"], "a", encoding="utf-8") as log:
-            log.write("%s%s\n" % (MARK, json.dumps({"gone": who.pid})))
+            log.write("%s%s\n" % (LOG_PREFIX, json.dumps({"gone": proc.pid})))
 
     # ---- its process -----------------------------------------------------------------------------------------------
 
-    def _processes(self, who: linux.Identity) -> List[int]:
-        return linux.family(who.pid)
+    def _processes(self, proc: linux.Identity) -> list[int]:
+        return linux.family(proc.pid)
 
-    def _signal(self, who: linux.Identity, number: int) -> None:
-        linux.signal_family(who, number)
+    def _signal(self, proc: linux.Identity, number: int) -> None:
+        linux.signal_family(proc, number)
 
-    def _watch(self) -> Work:
-        asked_at = 0.0
+    def _watch(self) -> Task:
+        searched_at = 0.0
         while True:
-            yield LOOK_S
+            yield POLL_S
             self.reap()
-            if self.who is not None or time.monotonic() < asked_at + FIND_S:
+            if self.proc is not None or time.monotonic() < searched_at + FIND_S:
                 continue
             starting = self._starting
-            with contextlib.suppress(OSError):  # a full disk, say: the next look may find it
+            with contextlib.suppress(OSError):  # a full disk, say: the next search may find it
                 yield from self._find()
-            asked_at = time.monotonic()
-            if (
-                self.who is not None and self.down and not starting
-            ):  # whoever runs it does not know that it is to be down
-                self._asked = "kill"
-                self._signal(self.who, signal.SIGKILL)
-            elif self.who is not None and self.paused:  # nor that it is to stand still
-                with contextlib.suppress(Refused):  # without a guardian, nobody would let it go on if we died
-                    self._tell_guardian()
-                    self._signal(self.who, signal.SIGSTOP)
+            searched_at = time.monotonic()
+            if self.proc is not None and self.down and not starting:  # its owner does not know that it is to be down
+                self._requested_stop = "kill"
+                self._signal(self.proc, signal.SIGKILL)
+            elif self.proc is not None and self.paused:  # nor that it is to be paused
+                with contextlib.suppress(Refused):  # without a watchdog, nobody would resume it if we died
+                    self._update_watchdog()
+                    self._signal(self.proc, signal.SIGSTOP)
 
     def _find(self) -> Generator[float, None, bool]:
         """Whether there is a process of the server."""
         self.reap()
-        if self.who is None:
-            who = yield from _process(self.definition)
-            if self.who is None and who is not None:
-                self.who = who
+        if self.proc is None:
+            proc = yield from _process(self.definition)
+            if self.proc is None and proc is not None:
+                self.proc = proc
                 self.starts += 1
-        self._starting = self._starting and self.who is None
-        return self.who is not None
+        self._starting = self._starting and self.proc is None
+        return self.proc is not None
 
-    def _go_on(self, work: Work) -> None:
-        """Carry on with what goes on beside all requests, until the resident ends."""
-        self._later(next(work), lambda: self._go_on(work))
+    def _run_in_background(self, task: Task) -> None:
+        """Run the task beside all requests, until the daemon exits."""
+        self._later(next(task), lambda: self._run_in_background(task))
 
 
-def check_attached(definition: object) -> Dict[str, Any]:
+def check_attached(definition: object) -> dict[str, Any]:
     """The "server" of a request `attach`.  Raises Refused."""
     if not isinstance(definition, dict) or not definition.get("find"):
         raise Refused('"server" has to be an object that says how the server is found ("find")')
-    checked: Dict[str, Any] = {
+    checked: dict[str, Any] = {
         "name": "server",
         "what": "the server",
         "start": None,
@@ -243,52 +244,55 @@ def check_attached(definition: object) -> Dict[str, Any]:
     return checked
 
 
-def give_back(state: Dict[str, Any]) -> str:
-    """At once, when nobody is left who would do it in turn: let the server run, and start it if a fault ended it.
+def restore(state: dict[str, Any]) -> str:
+    """Resume the server at once, and start it if a fault killed it.  For use when the daemon's loop is over.
 
-    Returns why the server does not run; empty if it does.
+    Returns why the server is not running; empty if it is.
     """
     if state["who"] is not None:
         linux.signal_family(linux.Identity(*state["who"]), signal.SIGCONT)
     if "find" not in state:
         return ""
-    work = _restart(state)
+    task = _restart(state)
     try:
         while True:
-            time.sleep(next(work))
+            time.sleep(next(task))
     except StopIteration as stop:
         return str(stop.value)
     except OSError as error:
         return "%s may be down: %s" % (state["what"], error)
 
 
-def _restart(state: Dict[str, Any]) -> Generator[float, None, str]:
+def _restart(state: dict[str, Any]) -> Generator[float, None, str]:
     until = time.monotonic() + DEFAULT_STOP_S
     while state["who"] is not None and linux.alive(linux.Identity(*state["who"])) and time.monotonic() < until:
-        yield LOOK_S  # a fault has just signalled it
+        yield POLL_S  # a fault has just signalled it
     if (yield from _process(state)):
         return ""
     if not state["start"]:
         return "%s is down, and no command to start it is known" % state["what"]
-    until = time.monotonic() + PACE.stretched(UP_S)
-    code, said = yield from _output(state["start"], PACE.stretched(UP_S))
+    until = time.monotonic() + DEADLINES.scaled(UP_S)
+    code, printed = yield from _output(state["start"], DEADLINES.scaled(UP_S))
     while not (yield from _process(state)):
         if code or time.monotonic() > until:
-            return "%s is down, and does not start (%s)" % (state["what"], " ".join(said.split()) or "no process came")
-        yield LOOK_S
+            return "%s is down, and does not start (%s)" % (
+                state["what"],
+                " ".join(printed.split()) or "no process came",
+            )
+        yield POLL_S
     return ""
 
 
-def _process(definition: Dict[str, Any]) -> Generator[float, None, Optional[linux.Identity]]:
+def _process(definition: dict[str, Any]) -> Generator[float, None, linux.Identity | None]:
     """The server's process, if it has one."""
-    _, said = yield from _output(definition["find"], PACE.stretched(COMMAND_S), with_errors=False)
-    who = linux.identity(int(said)) if said.isdecimal() and int(said) > 1 else None
-    return who if who is not None and linux.program(who.pid) == definition["program"] else None
+    _, printed = yield from _output(definition["find"], DEADLINES.scaled(COMMAND_S), with_errors=False)
+    proc = linux.identity(int(printed)) if printed.isdecimal() and int(printed) > 1 else None
+    return proc if proc is not None and linux.program(proc.pid) == definition["program"] else None
 
 
 def _output(
-    command: List[str], deadline_s: float, *, with_errors: bool = True
-) -> Generator[float, None, Tuple[int, str]]:
+    command: list[str], deadline_s: float, *, with_errors: bool = True
+) -> Generator[float, None, tuple[int, str]]:
     """The exit status of a command, and the beginning of what it printed."""
     with tempfile.TemporaryFile() as output:
         errors = subprocess.STDOUT if with_errors else subprocess.DEVNULL
@@ -306,4 +310,4 @@ def _output(
             process.wait()
             return 124, "`%s` did not end within %g s" % (" ".join(command), deadline_s)
         output.seek(0)
-        return process.returncode, output.read(SAID_BYTES).decode("utf-8", "replace").strip()
+        return process.returncode, output.read(OUTPUT_BYTES).decode("utf-8", "replace").strip()

@@ -1,9 +1,9 @@
 """What this host can do, found by trying: by capability, "" where it can, otherwise the reason why not.
 
-A capability is tried out, never inferred from a version.  What is tried is undone, and touches nothing that is the
+A capability is tested, never inferred from a version.  What is tried is undone, and touches nothing that is the
 host's own, or the injector's: it works in a table of its own in nftables, and queues in a network namespace of its own.
 
-The module uses the standard library alone, and nothing of the injector.  So the resident imports it, and `onethrone
+The module uses the standard library alone, and nothing of the injector.  So the daemon imports it, and `onethrone
 hosts check` sends its source to a host that has no injector yet, where it runs as a program and prints `facts` as JSON:
 
     ssh n1 sudo python3 - /var/lib/onethrone < capabilities.py
@@ -20,7 +20,8 @@ import socket
 import struct
 import subprocess
 import sys
-from typing import Any, Dict, Generator, List, Optional
+from collections.abc import Generator
+from typing import Any
 
 DEADLINE_S = 10.0
 """Maximum seconds that one command may take."""
@@ -37,7 +38,7 @@ FAKETIME_SHIFT_S = 1000000
 FIRST_NAMESPACES = {"cgroup": 0xEFFFFFFB, "pid": 0xEFFFFFFC, "user": 0xEFFFFFFD, "uts": 0xEFFFFFFE, "ipc": 0xEFFFFFFF}
 """The numbers that each kernel gives to the namespaces of the machine itself (`linux/proc_ns.h`)."""
 CAP_SYS_TIME = 25
-TIME_KEEPERS = ("chronyd", "ntpd", "openntpd", "systemd-timesyncd", "ptp4l", "phc2sys", "VBoxService")
+TIME_SERVICES = ("chronyd", "ntpd", "openntpd", "systemd-timesyncd", "ptp4l", "phc2sys", "VBoxService")
 """Programs that set the clock."""
 
 # Everything that faults ask of nftables: sets of addresses, a random share, a limit of bytes.  192.0.2.0/24 is reserved
@@ -69,44 +70,44 @@ LIST_TARGETS = 0xC138FD0D
 LIST_TARGETS_HEAD = struct.pack("=5I", 4, 0, 0, 4096, 312)
 
 
-def probe() -> Generator[float, None, Dict[str, str]]:
-    """Tries every capability.  Yields between two of them, so that a resident can answer others in the meantime."""
-    found: Dict[str, str] = {}
-    for capability, tried in (
+def probe() -> Generator[float, None, dict[str, str]]:
+    """Tries every capability.  Yields between two of them, so that a daemon can serve other requests meanwhile."""
+    results: dict[str, str] = {}
+    for capability, trial in (
         ("nft", nft),
-        ("dup", lambda: found["nft"] or dup()),
+        ("dup", lambda: results["nft"] or dup()),
         ("netem", lambda: queueing("netem", "delay 1ms")),
         ("tbf", lambda: queueing("tbf", "rate 1mbit burst 32kbit latency 400ms")),
-        ("frames", lambda: found["tbf"] or frames()),
+        ("frames", lambda: results["tbf"] or frames()),
         ("faketime", faketime),
         ("mount", mount),
         ("device-mapper", device_mapper),
     ):
-        found[capability] = tried()
+        results[capability] = trial()
         yield 0.0
-    return found
+    return results
 
 
-def probe_at_once() -> Dict[str, str]:
+def probe_all() -> dict[str, str]:
     """The same, for a program that has nothing else to do."""
-    trying = probe()
+    steps = probe()
     while True:
         try:
-            next(trying)
+            next(steps)
         except StopIteration as stop:
-            found: Dict[str, str] = stop.value
-            return found
+            results: dict[str, str] = stop.value
+            return results
 
 
 def nft() -> str:
     try:
-        done = _run(["nft", "-f", "-"], given=RULES)
-        if done.returncode != 0:
-            return _reason(done)
+        result = _run(["nft", "-f", "-"], stdin=RULES)
+        if result.returncode != 0:
+            return _reason(result)
         # Not in the same script: nft 1.0.6 dies of SIGSEGV when it lists a set that the script itself has added.
-        listed = _run(["nft", "list", "table", "inet", TABLE]).stdout
+        listing = _run(["nft", "list", "table", "inet", TABLE]).stdout
         for expected in ("192.0.2.1", "numgen random", "limit rate over"):
-            if expected not in listed:
+            if expected not in listing:
                 return "nft accepted a rule with %r and does not list it" % expected
     finally:
         _run(["nft", "delete", "table", "inet", TABLE])
@@ -115,8 +116,8 @@ def nft() -> str:
 
 def dup() -> str:
     """Whether nftables can send a packet twice.  The script is one transaction, which leaves nothing."""
-    done = _run(["nft", "-f", "-"], given=DUP_RULES)
-    return _reason(done) if done.returncode != 0 else ""
+    result = _run(["nft", "-f", "-"], stdin=DUP_RULES)
+    return _reason(result) if result.returncode != 0 else ""
 
 
 def queueing(kind: str, parameters: str) -> str:
@@ -125,12 +126,12 @@ def queueing(kind: str, parameters: str) -> str:
     Root of a container may not make such a namespace, and have queues: then on a device that is made for the trial.
     """
     trial = "ip link set lo up && tc qdisc add dev lo root %s %s && tc qdisc show dev lo" % (kind, parameters)
-    done = _run(["unshare", "--net", "--", "sh", "-c", trial])
-    if "Operation not permitted" in done.stderr:
-        done = _run(["sh", "-c", ON_DEVICE.format(DEVICE, kind, parameters)])
-    if done.returncode != 0:
-        return "tc refused %s: %s" % (kind, _reason(done))
-    return "" if kind in done.stdout else "tc accepted %s and does not show it" % kind
+    result = _run(["unshare", "--net", "--", "sh", "-c", trial])
+    if "Operation not permitted" in result.stderr:
+        result = _run(["sh", "-c", ON_DEVICE.format(DEVICE, kind, parameters)])
+    if result.returncode != 0:
+        return "tc refused %s: %s" % (kind, _reason(result))
+    return "" if kind in result.stdout else "tc accepted %s and does not show it" % kind
 
 
 def frames() -> str:
@@ -145,8 +146,8 @@ def frames() -> str:
 def mount() -> str:
     """Whether a file system in memory can be mounted and resized, in a mount namespace that ends with the trial."""
     trial = "mount -t tmpfs -o size=1m onethrone /tmp && mount -o remount,size=64k /tmp"
-    done = _run(["unshare", "--mount", "--", "sh", "-c", trial])
-    return "" if done.returncode == 0 else _reason(done)
+    result = _run(["unshare", "--mount", "--", "sh", "-c", trial])
+    return "" if result.returncode == 0 else _reason(result)
 
 
 def device_mapper() -> str:
@@ -164,13 +165,13 @@ def device_mapper() -> str:
     for target in (b"delay", b"flakey"):
         if target + b"\0" not in targets:
             return "its device-mapper has no target %s" % target.decode()
-    done = _run(["losetup", "--find"])
-    if done.returncode != 0:
-        return _reason(done)
+    result = _run(["losetup", "--find"])
+    if result.returncode != 0:
+        return _reason(result)
     return "" if shutil.which("mke2fs", path=_path()) else "there is no mke2fs on the host"
 
 
-def faketime_library() -> Optional[str]:
+def faketime_library() -> str | None:
     """Where libfaketime is, or None."""
     return next((path for pattern in FAKETIME_LIBRARIES for path in sorted(glob.glob(pattern))), None)
 
@@ -190,7 +191,7 @@ def faketime() -> str:
     return ""
 
 
-def own_clock() -> str:
+def why_clock_is_shared() -> str:
     """Why this host's wall clock may not be set; empty where it is the host's own and nobody else sets it.
 
     A container and the machine that it runs on have one clock.  Nothing is tried, since that would set it.
@@ -208,9 +209,9 @@ def own_clock() -> str:
                 name = comm.read().strip()
         except OSError:
             continue
-        for keeper in TIME_KEEPERS:
-            if name == keeper[:15]:  # the kernel keeps no more
-                return "%s would set its clock; stop that service before the run, and start it again after it" % keeper
+        for service in TIME_SERVICES:
+            if name == service[:15]:  # the kernel keeps no more
+                return "%s would set its clock; stop that service before the run, and start it again after it" % service
     with open("/proc/self/status", encoding="ascii", errors="replace") as status:
         capabilities = next(int(line.split()[1], 16) for line in status if line.startswith("CapEff:"))
     if not capabilities >> CAP_SYS_TIME & 1:
@@ -219,16 +220,16 @@ def own_clock() -> str:
 
 
 def boot_id() -> str:
-    """The id of the kernel's present life."""
+    """The id of the current boot."""
     with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
         return file.read().strip()
 
 
-def facts(place: str) -> Dict[str, Any]:
-    """The capabilities, and what else a run wants to know of a host.  `place` is the folder for its files."""
-    while not os.path.isdir(place):
-        place = os.path.dirname(place) or "/"
-    disk = os.statvfs(place)
+def facts(folder: str) -> dict[str, Any]:
+    """The capabilities, and what else a run wants to know of a host.  `folder` is the folder for its files."""
+    while not os.path.isdir(folder):
+        folder = os.path.dirname(folder) or "/"
+    disk = os.statvfs(folder)
     return {
         "root": os.geteuid() == 0,
         "python": ".".join(str(part) for part in sys.version_info[:3]),
@@ -236,10 +237,10 @@ def facts(place: str) -> Dict[str, Any]:
         "tools": {tool: shutil.which(tool, path=_path()) or "" for tool in TOOLS},
         "faketime_library": faketime_library() or "",
         "disk_free_bytes": disk.f_bavail * disk.f_frsize,
-        "disk_writable": os.access(place, os.W_OK),
+        "disk_writable": os.access(folder, os.W_OK),
         "boot_id": boot_id(),
-        "own_clock": own_clock(),
-        "capabilities": probe_at_once(),
+        "own_clock": why_clock_is_shared(),
+        "capabilities": probe_all(),
     }
 
 
@@ -247,16 +248,15 @@ def _path() -> str:
     return os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin"
 
 
-def _run(command: List[str], given: str = "", **environment: str) -> subprocess.CompletedProcess[str]:
+def _run(command: list[str], stdin: str = "", **environment: str) -> subprocess.CompletedProcess[str]:
     """A command with a deadline.  A command that is missing or passes its deadline fails, and says so."""
     try:
         return subprocess.run(
             command,
-            input=given,
+            input=stdin,
             env=dict(os.environ, PATH=_path(), LC_ALL="C", **environment),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            universal_newlines=True,
+            capture_output=True,
+            text=True,
             timeout=DEADLINE_S,
             check=False,
         )
@@ -268,9 +268,9 @@ def _run(command: List[str], given: str = "", **environment: str) -> subprocess.
         return subprocess.CompletedProcess(command, 126, "", "%s: %s" % (command[0], error))
 
 
-def _reason(done: subprocess.CompletedProcess[str]) -> str:
+def _reason(result: subprocess.CompletedProcess[str]) -> str:
     """Why a command failed: the first line of its output."""
-    lines = (done.stderr.strip() or done.stdout.strip() or "exit status %d" % done.returncode).splitlines()
+    lines = (result.stderr.strip() or result.stdout.strip() or "exit status %d" % result.returncode).splitlines()
     return lines[0].strip()
 
 

@@ -1,4 +1,4 @@
-"""The resident: one loop over the controller's connection, timers, streams and the end of children.
+"""The daemon: one loop over the controller's connection, timers, streams and the end of children.
 
 The model.  One thread does everything; a second one only measures (`nemesis.injector.starvation`).  A request becomes
 an *operation*, a generator that yields how many seconds it wants to wait and returns what it verified
@@ -27,37 +27,39 @@ import socket
 import sys
 import time
 import traceback
-from typing import Any, Callable, Deque, Dict, Generator, List, Optional, Tuple
+from typing import Any, Callable
 
 from onethrone.nemesis.injector import PROTOCOL, net
-from onethrone.nemesis.injector.deadlines import PACE
-from onethrone.nemesis.injector.errors import Refused, Unsure
+from onethrone.nemesis.injector.deadlines import DEADLINES
+from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.file_streams import FileStream
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.operations import Operations
-from onethrone.nemesis.injector.starvation import Gauge
-from onethrone.nemesis.injector.watchdog import Guard
+from onethrone.nemesis.injector.processes import Operation
+from onethrone.nemesis.injector.starvation import StarvationMonitor
+from onethrone.nemesis.injector.watchdog import Watchdog
 
 LINE_MAX_BYTES = 1 << 20
 """Maximum length of a request."""
-KEPT = 4096
+REPLAY_MAX = 4096
 """Maximum number of answers, and of events, that are kept for a controller that reconnects."""
 STREAMS_PAUSE_BYTES = 1 << 20
 """Read no stream while more than this waits to be sent."""
 CONNECTION_CUT_BYTES = 16 << 20
 """Close the connection when more than this waits to be sent."""
 TAIL_PERIOD_S = 0.02
-"""Seconds between two looks at the files that are streamed.  A slow host looks less often."""
+"""Seconds between two reads of the streamed files.  A slow host reads less often."""
 DISK_PERIOD_S = 0.5
-"""Seconds between two looks for new folders with files that are watched."""
+"""Seconds between two scans for new folders with watched files."""
 STARVATION_PERIOD_S = 0.1
-"""Seconds between two looks at whether the host is starved."""
+"""Seconds between two checks of whether the host is starved."""
 HEAL_AGAIN_S = 1.0
 """Seconds until faults that could not be undone are undone once more."""
-AT_MOST_AHEAD_NS = 1_000_000_000
+AHEAD_MAX_NS = 1_000_000_000
 """How far ahead `at` of a request may be."""
 
-Operation = Generator[float, None, Dict[str, Any]]
+STAMP_TRIES, STAMP_ERROR_NS = 5, 20_000
+"""Read the clocks again, up to this many times, while the two monotonic readings are further apart than this."""
 
 
 class ControlConnection:
@@ -67,67 +69,69 @@ class ControlConnection:
         self.sock = sock
         self.incoming = b""
         self.outgoing = bytearray()
-        self.tails: Dict[str, FileStream] = {}
+        self.tails: dict[str, FileStream] = {}
         self.too_long = False  # we are inside a line that is too long, and drop it
         self.greeted = False  # `hello` came: from then on events are pushed when they happen
 
 
-class Resident:
+class Daemon:
     """Serves a host until it receives `shutdown` or a signal, or its lease has run out twice."""
 
-    def __init__(self, folder: str, listener: socket.socket, guard: Guard, lease_s: float) -> None:
+    def __init__(self, folder: str, listener: socket.socket, watchdog: Watchdog, lease_s: float) -> None:
         self.folder = folder
         self.lease_s = lease_s
-        self.guard = guard
+        self.watchdog = watchdog
         self.selector = selectors.DefaultSelector()
         self.listener = listener
-        self.connection: Optional[ControlConnection] = None
-        self.timers: List[Tuple[float, int, Callable[[], None]]] = []
+        self.connection: ControlConnection | None = None
+        self.timers: list[tuple[float, int, Callable[[], None]]] = []
         self.numbers = itertools.count()
-        self.answers: "collections.OrderedDict[int, Optional[bytes]]" = collections.OrderedDict()
-        self.forgotten = 0
-        self.events: Deque[Dict[str, Any]] = collections.deque(maxlen=KEPT)
+        self.answers: collections.OrderedDict[int, bytes | None] = collections.OrderedDict()
+        self.evicted_id = 0
+        self.events: collections.deque[dict[str, Any]] = collections.deque(maxlen=REPLAY_MAX)
         self.event_seq = 0
-        self.heard_at = time.monotonic() + PACE.stretched(lease_s) - lease_s  # no fault precedes the first word
+        self.last_request_at = (
+            time.monotonic() + DEADLINES.scaled(lease_s) - lease_s
+        )  # no fault precedes the first request
         self.leases_lost = 0
         self.running = True
-        self.host = Host(folder, self.notify, self.later, self.guard_state)
+        self.host = Host(folder, self.notify, self.later, self.update_watchdog)
         self.operations = Operations(self.host)
-        self.gauge = Gauge()
+        self.starvation = StarvationMonitor()
 
     # ---- the loop --------------------------------------------------------------------------------------------------
 
     def serve(self) -> None:
-        """Returns when all is undone and everybody has ended."""
+        """Returns when all faults are undone and all servers have stopped."""
         self.listener.setblocking(False)
         self.selector.register(self.listener, selectors.EVENT_READ, self._accept)
-        woken, waker = socket.socketpair()
-        for end in (woken, waker):
+        wakeup_read, wakeup_write = socket.socketpair()
+        for end in (wakeup_read, wakeup_write):
             end.setblocking(False)
-        signal.set_wakeup_fd(waker.fileno(), warn_on_full_buffer=False)
+        signal.set_wakeup_fd(wakeup_write.fileno(), warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, self._end)
+            signal.signal(number, self._stop)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-        self.selector.register(woken, selectors.EVENT_READ, lambda: self._woken(woken))
+        self.selector.register(wakeup_read, selectors.EVENT_READ, lambda: self._on_signal(wakeup_read))
         if self.host.triggers.fd >= 0:
             self.selector.register(self.host.triggers.fd, selectors.EVENT_READ, self.host.triggers.changed)
-        if self.host.promise_files.fd >= 0:
-            self.selector.register(self.host.promise_files.fd, selectors.EVENT_READ, self.host.promise_files.changed)
+        if self.host.state_files.fd >= 0:
+            self.selector.register(self.host.state_files.fd, selectors.EVENT_READ, self.host.state_files.changed)
         self.later(0.1, self._watch_lease)
         self.later(TAIL_PERIOD_S, self._read_tails)
         self.later(STARVATION_PERIOD_S, self._watch_starvation)
         self.later(DISK_PERIOD_S, self._watch_disks)
         try:
             while self.running:
-                self._turn()
+                self._run_once()
         finally:
-            whole = self.host.end()
+            clean = self.host.end()
             self._send_all(deadline_s=2)
-            if whole:
-                self.guard.dismiss()
+            if clean:
+                self.watchdog.dismiss()
 
-    def _turn(self) -> None:
+    def _run_once(self) -> None:
         wait = max(0.0, self.timers[0][0] - time.monotonic()) if self.timers else 1.0
         for key, _ in self.selector.select(min(wait, 1.0)):
             key.data()
@@ -137,17 +141,17 @@ class Resident:
     def later(self, delay_s: float, call: Callable[[], None]) -> None:
         heapq.heappush(self.timers, (time.monotonic() + delay_s, next(self.numbers), call))
 
-    def _end(self, *_: object) -> None:
+    def _stop(self, *_: object) -> None:
         self.running = False
 
-    def _woken(self, woken: socket.socket) -> None:
+    def _on_signal(self, wakeup_read: socket.socket) -> None:
         with contextlib.suppress(BlockingIOError):
-            woken.recv(4096)
+            wakeup_read.recv(4096)
         self.host.reap()
 
     def _watch_lease(self) -> None:
         self.later(min(0.1, self.lease_s / 10), self._watch_lease)
-        silent_s = time.monotonic() - self.heard_at
+        silent_s = time.monotonic() - self.last_request_at
         if self.leases_lost == 0 and silent_s > self.lease_s:
             self.leases_lost = 1
             log("no request for %.1f s: undoing every fault" % silent_s)
@@ -157,21 +161,21 @@ class Resident:
             self.leases_lost, self.running = 2, False
 
     def _heal(self) -> None:
-        """The lease has run out: undo every fault, and say which are undone.  The others are tried again, until the
-        controller is back or we end."""
-        held = self.operations.held()
+        """The lease has run out: undo every fault, and report it.  Failures are retried until the controller is
+        back."""
+        held = self.operations.possibly_in_force()
 
-        def healed(done: Dict[str, Any]) -> None:
-            self.notify("healed", faults=done["faults"], why="lease")
+        def healed(result: dict[str, Any]) -> None:
+            self.notify("healed", faults=result["faults"], why="lease")
 
-        def failed(error: str, unsure: bool) -> None:
+        def on_failure(error: str, indeterminate: bool) -> None:
             log(error)
-            gone = sorted(set(held).difference(self.operations.held()))
-            if gone:
-                self.notify("healed", faults=gone, why="lease")
+            undone = sorted(set(held).difference(self.operations.possibly_in_force()))
+            if undone:
+                self.notify("healed", faults=undone, why="lease")
             self.later(HEAL_AGAIN_S, lambda: self._heal() if self.leases_lost else None)
 
-        self._start(self.operations.undo_all(), healed, failed)
+        self._drive(self.operations.undo_all(), healed, on_failure)
 
     def _watch_starvation(self) -> None:
         self.later(STARVATION_PERIOD_S, self._watch_starvation)
@@ -179,46 +183,50 @@ class Resident:
 
     def _watch_disks(self) -> None:
         self.later(DISK_PERIOD_S, self._watch_disks)
-        self.host.promise_files.look()
+        self.host.state_files.scan()
 
     def _report_starvation(self) -> None:
-        for event, fields in self.gauge.take():
+        for event, fields in self.starvation.pop_events():
             self.notify(event, **fields)
 
-    def guard_state(self, state: Dict[str, Any]) -> None:
-        """Before a deed: tell the guardian what would have to be undone."""
+    def update_watchdog(self, state: dict[str, Any]) -> None:
+        """Before an action: send the watchdog what would have to be undone."""
         try:
-            self.guard.tell(state)
+            self.watchdog.update(state)
         except OSError as error:
-            raise Refused("the guardian is gone (%s), so no fault is begun that nobody would heal" % error) from None
+            raise Refused(
+                "the watchdog is gone (%s), so the fault is not started: nobody would heal it" % error
+            ) from None
 
     # ---- operations ------------------------------------------------------------------------------------------------
 
-    def _start(
+    def _drive(
         self,
         operation: Operation,
-        then: Callable[[Dict[str, Any]], None],
-        failed: Callable[[str, bool], None] = lambda error, unsure: log(error),
+        on_success: Callable[[dict[str, Any]], None],
+        on_failure: Callable[[str, bool], None] = lambda error, indeterminate: log(error),
     ) -> None:
-        """Run an operation to its end, step by step between other work; `failed` is told why, and whether something of
-        it may be in force."""
+        """Run an operation to its end, step by step between other work.
+
+        `on_failure` receives the error, and whether part of the operation may be in force.
+        """
 
         def step() -> None:
             try:
                 delay = next(operation)
             except StopIteration as stop:
-                then(stop.value)
+                on_success(stop.value)
             except (Refused, OSError) as error:
-                failed(str(error) or repr(error), isinstance(error, Unsure))
+                on_failure(str(error) or repr(error), isinstance(error, Indeterminate))
             except Exception as error:  # noqa: BLE001 - the host must stay healed and answering, whatever is wrong here
                 traceback.print_exc()
-                failed("the injector itself failed: %r" % error, True)
+                on_failure("the injector itself failed: %r" % error, True)
             else:
                 self.later(delay, step)
 
         step()
 
-    def _request(self, line: bytes, heard: int) -> None:
+    def _on_request(self, line: bytes, received: int) -> None:
         try:
             request = json.loads(line)
             if not isinstance(request, dict):
@@ -228,98 +236,100 @@ class Resident:
                 {"id": None, "ok": False, "error": "this line is not a JSON object (%s): %r" % (error, line[:80])}
             )
             return
-        number = request.get("id")
-        if not isinstance(number, int) or isinstance(number, bool):
+        request_id = request.get("id")
+        if not isinstance(request_id, int) or isinstance(request_id, bool):
             self._push({"id": None, "ok": False, "error": "a request needs an id, a whole number: %r" % line[:80]})
             return
-        if number in self.answers:
-            recorded = self.answers[number]
+        if request_id in self.answers:
+            recorded = self.answers[request_id]
             if recorded is not None:
                 self._write(recorded)
             return  # still under way: it is answered when it is done
-        if number <= self.forgotten:
-            self._answer(number, heard, error="the answer to a request this old is not kept any more")
+        if request_id <= self.evicted_id:
+            self._answer(request_id, received, error="the answer to a request this old is not kept any more")
             return
-        self.answers[number] = None
-        while len(self.answers) > KEPT:
-            self.forgotten = max(self.forgotten, self.answers.popitem(last=False)[0])
-        self._postpone(number, request, heard)
+        self.answers[request_id] = None
+        while len(self.answers) > REPLAY_MAX:
+            self.evicted_id = max(self.evicted_id, self.answers.popitem(last=False)[0])
+        self._schedule(request_id, request, received)
 
-    def _postpone(self, number: int, request: Dict[str, Any], heard: int) -> None:
+    def _schedule(self, request_id: int, request: dict[str, Any], received: int) -> None:
         if "when" in request:
-            self._await_event(number, request, heard)
+            self._await_event(request_id, request, received)
             return
         at = request.pop("at", None)
         ahead = at - time.monotonic_ns() if isinstance(at, int) else 0
-        if ahead > AT_MOST_AHEAD_NS:
-            self._answer(number, heard, error="at: %d is %.3f s ahead; at most a second is allowed" % (at, ahead / 1e9))
+        if ahead > AHEAD_MAX_NS:
+            self._answer(
+                request_id, received, error="at: %d is %.3f s ahead; at most a second is allowed" % (at, ahead / 1e9)
+            )
         elif ahead > 0:
-            self.later(ahead / 1e9, lambda: self._do(number, request, heard))
+            self.later(ahead / 1e9, lambda: self._execute(request_id, request, received))
         else:
-            self._do(number, request, heard)
+            self._execute(request_id, request, received)
 
-    def _await_event(self, number: int, request: Dict[str, Any], heard: int) -> None:
+    def _await_event(self, request_id: int, request: dict[str, Any], received: int) -> None:
         fault, when = str(request.get("fault")), request.pop("when")
         try:
             self.host.triggers.arm(
                 fault,
                 when,
-                lambda due: self._do(number, request, heard, due),
-                lambda why: self._answer(number, heard, error=why),
+                lambda due: self._execute(request_id, request, received, due),
+                lambda why: self._answer(request_id, received, error=why),
             )
         except (Refused, OSError) as error:
-            self._answer(number, heard, error=str(error))
+            self._answer(request_id, received, error=str(error))
 
-    def _do(self, number: int, request: Dict[str, Any], heard: int, due: Optional[int] = None) -> None:
+    def _execute(self, request_id: int, request: dict[str, Any], received: int, due: int | None = None) -> None:
         """`due`: it waited for an event, and had to begin then."""
         began = time.monotonic_ns()
 
-        def then(verified: Dict[str, Any]) -> None:
+        def on_success(verified: dict[str, Any]) -> None:
             done = time.monotonic_ns()
             if due is not None:
                 verified = {**verified, "late_ms": round((done - due) / 1e6, 3)}
-            self._answer(number, heard, verified=verified, began=began, done=done)
+            self._answer(request_id, received, verified=verified, began=began, done=done)
 
-        def failed(error: str, unsure: bool) -> None:
-            self._answer(number, heard, error=error, unsure=unsure)
+        def on_failure(error: str, indeterminate: bool) -> None:
+            self._answer(request_id, received, error=error, indeterminate=indeterminate)
 
-        self._start(self._operation(request), then, failed)
+        self._drive(self._operation(request), on_success, on_failure)
 
-    def _operation(self, request: Dict[str, Any]) -> Operation:
+    def _operation(self, request: dict[str, Any]) -> Operation:
         do = request.get("do")
-        own: Dict[object, Callable[[Dict[str, Any]], Operation]] = {
+        handlers: dict[object, Callable[[dict[str, Any]], Operation]] = {
             "ping": self._ping, "hello": self._hello, "tail": self._tail, "drain": self._drain,
             "shutdown": self._shutdown,
         }  # fmt: skip
         if not isinstance(do, str):
-            raise Refused('a request needs a word in "do", not %r' % (do,))
-        return (yield from own[do](request) if do in own else self.operations.operation(request))
+            raise Refused('a request needs a string in "do", not %r' % (do,))
+        return (yield from handlers[do](request) if do in handlers else self.operations.operation(request))
 
     def _answer(
         self,
-        number: int,
-        heard: int,
-        verified: Optional[Dict[str, Any]] = None,
+        request_id: int,
+        received: int,
+        verified: dict[str, Any] | None = None,
         began: int = 0,
         done: int = 0,
         error: str = "",
-        unsure: bool = False,
+        indeterminate: bool = False,
     ) -> None:
-        answer: Dict[str, Any] = {"id": number, "ok": not error, "heard": heard}
-        answer.update({"unsure": True} if unsure else {})
+        answer: dict[str, Any] = {"id": request_id, "ok": not error, "received": received}
+        answer.update({"unsure": True} if indeterminate else {})
         answer.update({"error": error} if error else {"verified": verified, "began": began, "done": done})
-        line = json.dumps({**answer, **stamp()}).encode() + b"\n"
-        if number in self.answers:
-            self.answers[number] = line
+        line = json.dumps({**answer, **timestamps()}).encode() + b"\n"
+        if request_id in self.answers:
+            self.answers[request_id] = line
         self._write(line)
 
     # ---- requests about the connection itself ------------------------------------------------------------------------
 
-    def _ping(self, request: Dict[str, Any]) -> Operation:
+    def _ping(self, request: dict[str, Any]) -> Operation:
         yield from ()
         return {}
 
-    def _hello(self, request: Dict[str, Any]) -> Operation:
+    def _hello(self, request: dict[str, Any]) -> Operation:
         """`events_from`: the number of the first event that the controller does not have."""
         yield from ()
         if self.connection is not None:
@@ -330,7 +340,7 @@ class Resident:
                 self._push(event)
         return {"protocol": PROTOCOL, "pid": os.getpid(), **self.operations.status()}
 
-    def _tail(self, request: Dict[str, Any]) -> Operation:
+    def _tail(self, request: dict[str, Any]) -> Operation:
         yield from ()
         stream, path, offset = request.get("stream"), request.get("path"), request.get("offset", 0)
         if not isinstance(stream, str) or not isinstance(path, str) or not isinstance(offset, int) or offset < 0:
@@ -339,24 +349,24 @@ class Resident:
             self.connection.tails[stream] = FileStream(stream, path, offset)
         return {}
 
-    def _drain(self, request: Dict[str, Any]) -> Operation:
+    def _drain(self, request: dict[str, Any]) -> Operation:
         """What the streams hold now, and whether the host is starved, has been pushed when this is answered."""
         connection = self.connection
-        until = time.monotonic() + PACE.stretched(60)
+        until = time.monotonic() + DEADLINES.scaled(60)
         while connection is not None and connection is self.connection and time.monotonic() < until:
             if len(connection.outgoing) <= STREAMS_PAUSE_BYTES and not self._read_tails_once():
                 break
             yield 0.005
         self._report_starvation()
         tails = connection.tails if connection is not None else {}
-        return {"streams": {tail.stream: tail.counted() for tail in tails.values()}}
+        return {"streams": {tail.stream: tail.summary() for tail in tails.values()}}
 
-    def _shutdown(self, request: Dict[str, Any]) -> Operation:
-        """Undo everything, end the servers (`stop_s` for them to go by themselves), and go."""
+    def _shutdown(self, request: dict[str, Any]) -> Operation:
+        """Undo everything, stop the servers (each has `stop_s` to exit by itself), and exit."""
         undone = yield from self.operations.undo_all()
-        ended = yield from self.operations.end_servers(bool(request.get("gracefully", True)))
-        self.later(0, self._end)
-        return {**undone, "servers": ended}
+        servers = yield from self.operations.end_servers(bool(request.get("gracefully", True)))
+        self.later(0, self._stop)
+        return {**undone, "servers": servers}
 
     # ---- the connection --------------------------------------------------------------------------------------------
 
@@ -365,18 +375,18 @@ class Resident:
             sock, _ = self.listener.accept()
         except OSError:
             return
-        self._drop()
+        self._disconnect()
         sock.setblocking(False)
         self.connection = ControlConnection(sock)
-        self.selector.register(sock, selectors.EVENT_READ, self._ready)
+        self.selector.register(sock, selectors.EVENT_READ, self._on_ready)
 
-    def _drop(self) -> None:
+    def _disconnect(self) -> None:
         connection, self.connection = self.connection, None
         if connection is not None:
             self.selector.unregister(connection.sock)
             connection.sock.close()
 
-    def _ready(self) -> None:
+    def _on_ready(self) -> None:
         connection = self.connection
         if connection is None:
             return
@@ -389,9 +399,9 @@ class Resident:
             data = b""
         if not data:
             if connection is self.connection:
-                self._drop()
+                self._disconnect()
             return
-        heard = time.monotonic_ns()
+        received = time.monotonic_ns()
         connection.incoming += data
         *lines, connection.incoming = connection.incoming.split(b"\n")
         if lines and connection.too_long:
@@ -402,14 +412,14 @@ class Resident:
                 self._push({"id": None, "ok": False, "error": "a line is longer than %d bytes" % LINE_MAX_BYTES})
             connection.too_long, connection.incoming = True, b""
         for line in lines:
-            self.heard_at = time.monotonic()
+            self.last_request_at = time.monotonic()
             self.leases_lost = 0
             if line.startswith(b'{"attach"'):
-                self._attached(line)
+                self._on_attach(line)
             elif line.strip():
-                self._request(line, heard)
+                self._on_request(line, received)
 
-    def _attached(self, line: bytes) -> None:
+    def _on_attach(self, line: bytes) -> None:
         """The relay's first line: the SSH connection that it came through."""
         try:
             path = net.control_path(str(json.loads(line)["attach"]))
@@ -423,15 +433,15 @@ class Resident:
                 log(str(error))
 
     def notify(self, event: str, **fields: Any) -> None:
-        """Something happened that was not asked for just now."""
+        """Send the controller an event."""
         fields.setdefault("host_time", time.monotonic_ns())
         self.events.append({"event": event, "seq": self.event_seq, **fields})
         self.event_seq += 1
         if self.connection is not None and self.connection.greeted:  # else `hello` gives it, after those before it
             self._push(self.events[-1])
 
-    def _push(self, message: Dict[str, Any]) -> None:
-        self._write(json.dumps({**message, **stamp()}).encode() + b"\n")
+    def _push(self, message: dict[str, Any]) -> None:
+        self._write(json.dumps({**message, **timestamps()}).encode() + b"\n")
 
     def _write(self, line: bytes) -> None:
         connection = self.connection
@@ -441,7 +451,7 @@ class Resident:
         self._flush(connection)
         if len(connection.outgoing) > CONNECTION_CUT_BYTES:
             log("the controller does not read: its connection is cut")
-            self._drop()
+            self._disconnect()
 
     def _flush(self, connection: ControlConnection) -> None:
         try:
@@ -452,11 +462,11 @@ class Resident:
             pass
         except OSError:
             if connection is self.connection:
-                self._drop()
+                self._disconnect()
             return
         if connection is self.connection:
             interest = selectors.EVENT_READ | (selectors.EVENT_WRITE if connection.outgoing else 0)
-            self.selector.modify(connection.sock, interest, self._ready)
+            self.selector.modify(connection.sock, interest, self._on_ready)
 
     def _send_all(self, deadline_s: float) -> None:
         until = time.monotonic() + deadline_s
@@ -465,13 +475,13 @@ class Resident:
             time.sleep(0.005)
 
     def _read_tails(self) -> None:
-        self.later(PACE.stretched(TAIL_PERIOD_S), self._read_tails)
-        self.host.triggers.look()
+        self.later(DEADLINES.scaled(TAIL_PERIOD_S), self._read_tails)
+        self.host.triggers.poll()
         self._read_tails_once()
 
     def _read_tails_once(self) -> bool:
         """Push what is new; whether there was anything."""
-        anything = False
+        pushed = False
         connection = self.connection
         if connection is None:
             return False
@@ -481,41 +491,35 @@ class Resident:
                     push = tail.read()
                     tail.error = ""
                 except OSError as error:
-                    if tail.error != str(error):  # the next look may find it well again
+                    if tail.error != str(error):  # the next read may succeed
                         tail.error = str(error)
                         self.notify("tail-failed", stream=tail.stream, error=tail.error)
                     break
                 if push is None:
                     break
-                anything = True
+                pushed = True
                 self._push(push)
-        return anything
+        return pushed
 
 
 def log(text: str) -> None:
-    """To the injector's own log; never a reason to fail."""
+    """Write to the injector's own log, ignoring errors."""
     with contextlib.suppress(OSError):
         print("%s %s" % (time.strftime("%H:%M:%S"), text), file=sys.stderr, flush=True)
 
 
-# The stamp on every message of an injector, by which the controller maps this host's clocks to its own.
-#
-# {"sent": 81231200350, "wall": [1701446399018000100, 1701446399018000350]}
-#
-# `sent` is CLOCK_MONOTONIC when the message was written, `wall` is how far the wall clock was ahead of it then: at
-# least, and at most.  Both in nanoseconds.
+def timestamps() -> dict[str, Any]:
+    """The timestamps on every message, by which the controller maps this host's clocks to its own.
 
-GOOD_NS = 20_000
-"""Between the two looks at the monotonic clock, the wall clock is read; longer than this, it is tried again."""
-TRIES = 5
+        {"sent": 81231200350, "wall": [1701446399018000100, 1701446399018000350]}
 
-
-def stamp() -> Dict[str, Any]:
-    looks = []
-    for _ in range(TRIES):
+    `sent` is CLOCK_MONOTONIC now.  `wall` bounds how far the wall clock is ahead of it.  Both are in nanoseconds.
+    """
+    readings = []
+    for _ in range(STAMP_TRIES):
         before, wall, after = time.monotonic_ns(), time.time_ns(), time.monotonic_ns()
-        looks.append((after - before, before, wall, after))
-        if after - before <= GOOD_NS:
+        readings.append((after - before, before, wall, after))
+        if after - before <= STAMP_ERROR_NS:
             break
-    _, before, wall, after = min(looks)
+    _, before, wall, after = min(readings)
     return {"sent": after, "wall": [wall - after, wall - before]}

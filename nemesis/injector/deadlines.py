@@ -1,21 +1,21 @@
-"""The injector's deadlines on a slow host.  The controller measures how slow it is (`serve --slowness`)."""
+"""Deadlines that grow with the slowness of the host, which the controller measures (`serve --slowness`)."""
 
 from __future__ import annotations
 
 
 class Pace:
-    """Stretches the time that this host has for a step of ours.  Never for a lease, or for how long a fault lasts."""
+    """Scales the time that this host has for one step.  Never for a lease, or for how long a fault lasts."""
 
     def __init__(self, slowness: float = 1.0, lease_s: float = 0.0) -> None:
         self.slowness = slowness
         self.lease_s = lease_s
 
-    def stretched(self, seconds: float) -> float:
+    def scaled(self, seconds: float) -> float:
         return seconds * self.slowness
 
     def blocking(self, seconds: float) -> float:
         """For a step during which nobody watches or renews the lease: it grows to half a lease at most."""
-        return max(seconds, min(self.stretched(seconds), self.lease_s / 2))
+        return max(seconds, min(self.scaled(seconds), self.lease_s / 2))
 
 
 PACE = Pace()

@@ -14,7 +14,6 @@ from __future__ import annotations
 import fcntl
 import os
 import struct
-from typing import Tuple
 
 from onethrone.nemesis.injector.errors import Refused
 
@@ -62,8 +61,8 @@ def remove(name: str) -> None:
     _call(_REMOVE, name, _DEFERRED)
 
 
-def _call(command: int, name: str, flags: int = 0, data: bytes = b"", targets: int = 0) -> Tuple[int, bytes]:
-    """Returns the device's number, and what the kernel has to say."""
+def _call(command: int, name: str, flags: int = 0, data: bytes = b"", targets: int = 0) -> tuple[int, bytes]:
+    """Returns the device's number, and the kernel's reply."""
     head = _HEAD.pack(*_VERSION, _BUFFER_BYTES, _HEAD.size, targets, 0, flags, 0, 0, 0, name.encode(), b"")
     buffer = bytearray((head + data).ljust(_BUFFER_BYTES, b"\0"))
     request = 3 << 30 | _HEAD.size << 16 | 0xFD << 8 | command  # _IOWR

@@ -1,18 +1,15 @@
-"""What the injector says when it does not do as it was asked."""
+"""The errors with which the injector rejects a request."""
 
 from __future__ import annotations
 
 
 class Refused(Exception):
-    """The request cannot be carried out; the message says why and what to do.
-
-    Nothing of it is in force, but for `Unsure`.
-    """
+    """The request failed; the message says why and what to do.  None of it is in force, unless this is `Unsure`."""
 
 
 class NotInstalled(Refused):
-    """A program that this takes is not on the host."""
+    """A required program is not on the host."""
 
 
 class Unsure(Refused):
-    """The request was not carried out, and something of it may be in force."""
+    """The request failed, and part of it may be in force."""

@@ -1,8 +1,8 @@
-"""A server's clock, bent without touching the host's: libfaketime and its timestamp file.
+"""A server's clock, skewed without touching the host's: libfaketime and its timestamp file.
 
 The model.  The server is started with libfaketime before it and reads its clocks, wall and monotonic, through it.  A
-*bend* is a straight line: from the true time `since` on, the clock is ahead by `lead` and runs `rate` seconds to a true
-second.  The file holds the bend in force; the library reads it at each look at the clock.
+*skew* is a straight line: from the true time `since` on, the clock is ahead by `lead` and runs `rate` seconds to a true
+second.  The file holds the skew in force; the library reads it at each clock reading.
 
 What libfaketime 0.9.10 does was found by experiment (with Python's asyncio and with a JVM), and its source:
 
@@ -38,17 +38,18 @@ import struct
 import subprocess
 import sys
 import time
-from typing import Any, Dict, Generator, List, NamedTuple, Optional
+from collections.abc import Generator
+from typing import Any, NamedTuple
 
 from onethrone.nemesis.injector import linux
 from onethrone.nemesis.injector.capabilities import faketime_library
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 
 SECOND = 1_000_000_000
 
 
-class Bend(NamedTuple):
+class Skew(NamedTuple):
     """From the true wall time `since` on the clock is `lead` ahead, and gains (rate - 1) for every second.
     Nanoseconds."""
 
@@ -67,7 +68,7 @@ class Bend(NamedTuple):
         return "%s%d.%09d x%.6f\n" % ("-" if offset < 0 else "+", *divmod(abs(offset), SECOND), self.rate)
 
 
-TRUE = Bend(0, 0, 1.0)
+NO_SKEW = Skew(0, 0, 1.0)
 
 
 def replace_file(path: str, text: str) -> None:
@@ -77,18 +78,18 @@ def replace_file(path: str, text: str) -> None:
 
 
 class FakeClock:
-    """One server's clock: the faults that bend it, the latest of them in force."""
+    """One server's clock: the faults that skew it, the latest of them in force."""
 
     def __init__(self, path: str, mode: str) -> None:
         self.path = path
-        self.mode = mode  # "monotonic" (both clocks are bent) or "wall"
-        self.start: Optional[int] = None
-        self.bend = TRUE
-        self.level = 0  # the lead that stays when no fault bends the clock
-        self.faults: Dict[str, Dict[str, Any]] = {}
+        self.mode = mode  # "monotonic" (both clocks are skewed) or "wall"
+        self.start: int | None = None
+        self.skew = NO_SKEW
+        self.base_lead = 0  # the lead that stays when no fault skews the clock
+        self.faults: dict[str, dict[str, Any]] = {}
         self.write()
 
-    def environment(self) -> Dict[str, str]:
+    def environment(self) -> dict[str, str]:
         """What the server needs to be started with.  Raises Refused."""
         path = faketime_library()
         if path is None:
@@ -103,33 +104,33 @@ class FakeClock:
             environment["FAKETIME_DONT_FAKE_MONOTONIC"] = "1"
         return environment
 
-    def started(self, start: Optional[int]) -> None:
-        """A server process is up, and its library was loaded at `start`: from now on the faults in force bend it."""
+    def started(self, start: int | None) -> None:
+        """A server process is up, and its library was loaded at `start`: from now on the faults in force skew it."""
         self.start = start
-        self.bend = Bend(time.time_ns(), 0, self._rate())
+        self.skew = Skew(time.time_ns(), 0, self._rate())
         self.write()
 
     def reset(self) -> None:
         """Before a server process starts: a new process's clock may start true, whatever the last one's was."""
         self.start = None
-        self.level = 0
-        self.bend = TRUE
+        self.base_lead = 0
+        self.skew = NO_SKEW
         replace_file(self.path, "+0.000000000 x1.000000\n")
 
-    def set(self, fault_id: str, change: Dict[str, Any]) -> None:
+    def set(self, fault_id: str, change: dict[str, Any]) -> None:
         """Begin a fault.  Raises Refused."""
         check_change(change, self.mode)
-        now, before = time.time_ns(), (self.bend, self.level)
+        now, before = time.time_ns(), (self.skew, self.base_lead)
         if change["change"] == "jump":
             leap = round(change["offset_ms"] * 1e6)
-            self.level += leap
-            self.bend = Bend(now, self.bend.lead_at(now) + leap, self.bend.rate)
+            self.base_lead += leap
+            self.skew = Skew(now, self.skew.lead_at(now) + leap, self.skew.rate)
         else:
-            self.bend = Bend(now, self.bend.lead_at(now), change["rate"] if change["change"] == "skew" else 0.0)
+            self.skew = Skew(now, self.skew.lead_at(now), change["rate"] if change["change"] == "skew" else 0.0)
         try:
             self.write()
         except OSError:
-            self.bend, self.level = before
+            self.skew, self.base_lead = before
             raise
         self.faults[fault_id] = change
 
@@ -139,54 +140,60 @@ class FakeClock:
         if change is None:
             return
         now = time.time_ns()
-        lead = self.bend.lead_at(now)
+        lead = self.skew.lead_at(now)
         if self.mode == "wall" and change["change"] == "jump":
-            self.level -= round(change["offset_ms"] * 1e6)
-        if self._lasting():
-            self.bend = Bend(now, lead, self._rate())
+            self.base_lead -= round(change["offset_ms"] * 1e6)
+        if self._rate_changes():
+            self.skew = Skew(now, lead, self._rate())
         else:
-            self.level = self.level if self.mode == "wall" else max(self.level, lead)
-            self.bend = Bend(now, self.level, 1.0)
+            self.base_lead = self.base_lead if self.mode == "wall" else max(self.base_lead, lead)
+            self.skew = Skew(now, self.base_lead, 1.0)
         self.write()
 
     def leap(self) -> None:
         """A strobing clock comes up to where it would be, and stands still again."""
-        self.bend = Bend(time.time_ns(), max(self.level, self.bend.lead_at(time.time_ns())), 0.0)
+        self.skew = Skew(time.time_ns(), max(self.base_lead, self.skew.lead_at(time.time_ns())), 0.0)
         self.write()
 
-    def strobe_ms(self) -> Optional[float]:
+    def strobe_ms(self) -> float | None:
         """How long the clock stands still before it leaps, if a strobe is in force."""
-        lasting = self._lasting()
-        return lasting[-1]["period_ms"] if lasting and lasting[-1]["change"] == "strobe" else None
+        changes = self._rate_changes()
+        return changes[-1]["period_ms"] if changes and changes[-1]["change"] == "strobe" else None
 
-    def _lasting(self) -> List[Dict[str, Any]]:
+    def _rate_changes(self) -> list[dict[str, Any]]:
         """The changes in force that change the rate; a jump is over as soon as it is done."""
         return [change for change in self.faults.values() if change["change"] != "jump"]
 
     def _rate(self) -> float:
-        lasting = self._lasting()
-        if not lasting:
+        changes = self._rate_changes()
+        if not changes:
             return 1.0
-        return float(lasting[-1]["rate"]) if lasting[-1]["change"] == "skew" else 0.0
+        return float(changes[-1]["rate"]) if changes[-1]["change"] == "skew" else 0.0
 
     def write(self) -> None:
         # Before the library's start is known only a rate of 1 can be written without a jump.
-        bend = self.bend if self.start is not None or self.bend.rate in (0, 1) else self.bend._replace(rate=1.0)
-        replace_file(self.path, bend.text(self.start or 0))
+        skew = self.skew if self.start is not None or self.skew.rate in (0, 1) else self.skew._replace(rate=1.0)
+        replace_file(self.path, skew.text(self.start or 0))
 
-    def to_guardian(self) -> Dict[str, Any]:
-        return {"path": self.path, "bend": list(self.bend), "start": self.start, "level": self.level, "mode": self.mode}
+    def watchdog_state(self) -> dict[str, Any]:
+        return {
+            "path": self.path,
+            "skew": list(self.skew),
+            "start": self.start,
+            "level": self.base_lead,
+            "mode": self.mode,
+        }
 
 
-def heal_file(state: Dict[str, Any]) -> None:
-    """For the guardian: let the clock run on ordinarily."""
+def heal_file(state: dict[str, Any]) -> None:
+    """For the watchdog: let the clock run on ordinarily."""
     now = time.time_ns()
-    lead = Bend(*state["bend"]).lead_at(now)
-    level = state["level"] if state["mode"] == "wall" else max(state["level"], lead)
-    replace_file(state["path"], Bend(now, level, 1.0).text(state["start"] or 0))
+    lead = Skew(*state["skew"]).lead_at(now)
+    base_lead = state["level"] if state["mode"] == "wall" else max(state["level"], lead)
+    replace_file(state["path"], Skew(now, base_lead, 1.0).text(state["start"] or 0))
 
 
-def check_change(change: Dict[str, Any], mode: str) -> None:
+def check_change(change: dict[str, Any], mode: str) -> None:
     """Raises Refused."""
     bounds = {"jump": ("offset_ms", 1, 86_400_000), "skew": ("rate", 0.5, 10), "strobe": ("period_ms", 10, 10_000)}
     name = change.get("change")
@@ -201,11 +208,11 @@ def check_change(change: Dict[str, Any], mode: str) -> None:
     if name == "jump" and value < 0 and mode == "wall":
         value = -value
     if not low <= value <= high:
-        back = "; a monotonic clock cannot go backwards" if name == "jump" and value < 0 else ""
-        raise Refused("%s: %g is not from %g to %g%s" % (field, value, low, high, back))
+        hint = "; a monotonic clock cannot go backwards" if name == "jump" and value < 0 else ""
+        raise Refused("%s: %g is not from %g to %g%s" % (field, value, low, high, hint))
 
 
-def library_start(pid: int) -> Optional[int]:
+def library_start(pid: int) -> int | None:
     """When libfaketime was loaded into the process (true wall time, ns); None if it is not (yet).
 
     The library keeps it in a shared mapping, `struct ft_shared_s`: ticks, file index, then the start on the wall clock.
@@ -229,7 +236,7 @@ def library_start(pid: int) -> Optional[int]:
 
 
 class Reading(NamedTuple):
-    """What the server's clocks said between two true instants, all in nanoseconds."""
+    """What the server's clocks read between two true instants, all in nanoseconds."""
 
     before: int
     after: int
@@ -245,7 +252,7 @@ for line in sys.stdin:
 """
 
 
-def probe(clock: FakeClock, pid: int, gap_s: float) -> Generator[float, None, List[Reading]]:
+def probe(clock: FakeClock, pid: int, gap_s: float) -> Generator[float, None, list[Reading]]:
     """Two readings by a process of our own under the server's library, file and start.  Yields seconds to wait."""
     environment = dict(os.environ, **clock.environment())
     environment["FAKETIME_SHARED"] = "/faketime_sem_%d /faketime_shm_%d" % (pid, pid)
@@ -258,30 +265,30 @@ def probe(clock: FakeClock, pid: int, gap_s: float) -> Generator[float, None, Li
     )
     assert process.stdin is not None
     assert process.stdout is not None
-    readings: List[Reading] = []
+    readings: list[Reading] = []
     try:
-        until = time.monotonic() + PACE.stretched(5)
-        yield from _line_of(process.stdout.fileno(), until)
+        until = time.monotonic() + DEADLINES.scaled(5)
+        yield from _read_line(process.stdout.fileno(), until)
         for gap in (0.0, gap_s):
             yield gap
             before = time.time_ns()
             process.stdin.write(b"\n")
             process.stdin.flush()
-            said = json.loads((yield from _line_of(process.stdout.fileno(), until)))
-            readings.append(Reading(before, time.time_ns(), said["wall_ns"], said["monotonic_ns"]))
+            reply = json.loads((yield from _read_line(process.stdout.fileno(), until)))
+            readings.append(Reading(before, time.time_ns(), reply["wall_ns"], reply["monotonic_ns"]))
     except (OSError, ValueError) as error:
         raise Refused("the clock's probe failed: %s" % error) from None
     finally:
         process.kill()
         process.wait()
         # Its library makes shared memory of its own where the server's is gone, and being killed it leaves it there.
-        linux.forget_shared_memory(process.pid)
+        linux.remove_shared_memory(process.pid)
         process.stdin.close()
         process.stdout.close()
     return readings
 
 
-def _line_of(descriptor: int, until: float) -> Generator[float, None, bytes]:
+def _read_line(descriptor: int, until: float) -> Generator[float, None, bytes]:
     text = b""
     while not text.endswith(b"\n"):
         if select.select([descriptor], [], [], 0)[0]:
@@ -296,34 +303,34 @@ def _line_of(descriptor: int, until: float) -> Generator[float, None, bytes]:
     return text
 
 
-def judge(readings: List[Reading], clock: FakeClock, by: str) -> Dict[str, Any]:
-    """The evidence of two readings.  Raises Refused when they do not show the bend that is in force.
+def verify_readings(readings: list[Reading], clock: FakeClock, source: str) -> dict[str, Any]:
+    """The evidence of two readings.  Raises Refused when they do not show the skew that is in force.
 
-    A strobing clock leaps between two readings, so it is judged by how far it is behind: by a period at most.
+    A strobing clock leaps between two readings, so it is checked by how far it is behind: by a period at most.
     """
     first, second = readings
     true_gap = (second.before + second.after - first.before - first.after) / 2
     rate = (second.wall - first.wall) / true_gap
-    steep = max(1.0, clock.bend.rate)  # how much of the clock's time goes by in the blur of a reading
+    speedup = max(1.0, clock.skew.rate)  # how much of the clock's time passes during a reading
     lead = second.wall - (second.before + second.after) // 2
-    blur = steep * (first.after - first.before + second.after - second.before) / 2 + 1e6 * steep
+    error_ns = speedup * (first.after - first.before + second.after - second.before) / 2 + 1e6 * speedup
     evidence = {
-        "by": by,
+        "by": source,
         "lead_ms": round(lead / 1e6, 3),
         "lead_error_ms": round((second.after - second.before) / 2e6 + 0.001, 3),
         "rate": round(rate, 4),
-        "rate_error": round(blur / true_gap, 4),
+        "rate_error": round(error_ns / true_gap, 4),
         "monotonic_rate": round((second.monotonic - first.monotonic) / true_gap, 4),
     }
     strobe_ms = clock.strobe_ms()
     if strobe_ms is not None:
-        behind_ms = (clock.level - lead) / 1e6
-        if not -blur / 1e6 - 20 <= behind_ms <= strobe_ms + blur / 1e6 + 100:
+        behind_ms = (clock.base_lead - lead) / 1e6
+        if not -error_ns / 1e6 - 20 <= behind_ms <= strobe_ms + error_ns / 1e6 + 100:
             raise Refused("the strobing clock is %.3f ms behind, more than its period" % behind_ms)
     else:
-        expected = clock.bend.lead_at((second.before + second.after) // 2)
-        if abs(lead - expected) > blur + 20e6:
+        expected = clock.skew.lead_at((second.before + second.after) // 2)
+        if abs(lead - expected) > error_ns + 20e6:
             raise Refused("the clock reads %.3f ms ahead, not %.3f ms" % (lead / 1e6, expected / 1e6))
-        if abs(rate - clock.bend.rate) > blur / true_gap + 0.02:
-            raise Refused("the clock runs at the rate %.3f, not %.3f" % (rate, clock.bend.rate))
+        if abs(rate - clock.skew.rate) > error_ns / true_gap + 0.02:
+            raise Refused("the clock runs at the rate %.3f, not %.3f" % (rate, clock.skew.rate))
     return evidence

@@ -1,7 +1,7 @@
 """Files of the host, streamed line by line as they grow.
 
 The model.  A stream is a file and an offset.  Whole lines after the offset are pushed with the offsets where they begin
-and end, so that whoever counts on takes the stream up anywhere: nothing is lost and nothing comes twice.  The file
+and end, so that a reader can resume the stream anywhere: nothing is lost and nothing comes twice.  The file
 itself is the buffer: while the connection is full, nothing is read.  The lines of a push had not appeared yet at its
 `since`, and had at its message's stamp.
 
@@ -15,16 +15,16 @@ from __future__ import annotations
 
 import os
 import time
-from typing import Any, Dict, List, Optional, Union
+from typing import Any, Union
 
 LINE_MAX_BYTES = 256 << 10
 """Maximum length of a line, and number of bytes that are read at once."""
 SEARCHED_MAX_BYTES = 64 << 20
-"""Maximum number of bytes in which one look searches for the end of a line that is too long."""
+"""Maximum number of bytes in which one read searches for the end of a line that is too long."""
 LINE_SHOWN = 500
 """Maximum number of characters that are pushed of a line that is not text."""
 
-Line = Union[str, Dict[str, str]]
+Line = Union[str, dict[str, str]]
 
 
 class FileStream:
@@ -35,24 +35,24 @@ class FileStream:
         self.path = path
         self.offset = offset
         self.error = ""
-        """Why the file could not be read at the last look."""
+        """Why the file could not be read at the last read."""
         self.since = 0
         """The last time (CLOCK_MONOTONIC, in nanoseconds) at which every line there was had been pushed; 0: never."""
         self._searched = 0
         """Up to where the end of a line that is too long was searched for."""
 
-    def read(self) -> Optional[Dict[str, Any]]:
+    def read(self) -> dict[str, Any] | None:
         """The next push, or None when there is no whole new line.  Raises OSError."""
-        looked = time.monotonic_ns()
+        read_at = time.monotonic_ns()
         push = self._read()
         if push is None:
-            self.since = looked
+            self.since = read_at
         return push
 
-    def _read(self) -> Optional[Dict[str, Any]]:
+    def _read(self) -> dict[str, Any] | None:
         try:
             if self.offset and os.stat(self.path).st_size == self.offset:
-                return None  # as at most looks, which must cost a slow host little
+                return None  # as at most reads, which must cost a slow host little
             with open(self.path, "rb") as file:
                 size = os.fstat(file.fileno()).st_size
                 if size < self.offset:
@@ -68,18 +68,18 @@ class FileStream:
                 if after is None:
                     return None
                 why = "it is %d bytes long; at most %d are read" % (after - self.offset, LINE_MAX_BYTES)
-                return self._push([_no_text(data, why)], after)
+                return self._push([_unreadable(data, why)], after)
         except FileNotFoundError:
             if self.offset:
                 raise
             return None
 
-    def _push(self, what: List[Line], after: int) -> Dict[str, Any]:
-        push = {"stream": self.stream, "offset": self.offset, "next": after, "since": self.since, "lines": what}
+    def _push(self, new_lines: list[Line], after: int) -> dict[str, Any]:
+        push = {"stream": self.stream, "offset": self.offset, "next": after, "since": self.since, "lines": new_lines}
         self.offset = after
         return push
 
-    def _end_of_line(self, file: Any) -> Optional[int]:
+    def _end_of_line(self, file: Any) -> int | None:
         """The offset after the line that begins at ours and is longer than was read; None where it has no end yet."""
         at = max(self._searched, self.offset + LINE_MAX_BYTES)
         until = at + SEARCHED_MAX_BYTES
@@ -88,33 +88,33 @@ class FileStream:
             data = file.read(LINE_MAX_BYTES)
             if not data:
                 break
-            found: int = data.find(b"\n")
-            if found >= 0:
-                return at + found + 1
+            index: int = data.find(b"\n")
+            if index >= 0:
+                return at + index + 1
             at += len(data)
         self._searched = at
         return None
 
-    def counted(self) -> Dict[str, Any]:
+    def summary(self) -> dict[str, Any]:
         """How long the file is, how many whole lines it holds, how far it was read, and the `rest` beyond that: a line
         without an end, or null.  Raises OSError."""
-        size = whole = 0
-        rest: Optional[Line] = None
+        size = line_count = 0
+        rest: Line | None = None
         try:
             with open(self.path, "rb") as file:
                 for chunk in iter(lambda: file.read(LINE_MAX_BYTES), b""):
                     size += len(chunk)
-                    whole += chunk.count(b"\n")
+                    line_count += chunk.count(b"\n")
                 if size > self.offset:
                     file.seek(self.offset)
-                    rest = _no_text(file.read(LINE_SHOWN), "it has no end: %d bytes" % (size - self.offset))
+                    rest = _unreadable(file.read(LINE_SHOWN), "it has no end: %d bytes" % (size - self.offset))
         except FileNotFoundError:
             if self.offset:
                 raise
-        return {"size": size, "lines": whole, "offset": self.offset, "rest": rest}
+        return {"size": size, "lines": line_count, "offset": self.offset, "rest": rest}
 
 
-def lines(data: bytes) -> List[Line]:
+def lines(data: bytes) -> list[Line]:
     """Whole lines, without their ends."""
     try:
         return list(data.decode("utf-8").split("\n")[:-1])
@@ -126,8 +126,8 @@ def _line(data: bytes) -> Line:
     try:
         return data.decode("utf-8")
     except UnicodeDecodeError as error:
-        return _no_text(data, "it is not UTF-8: byte 0x%02x at %d" % (data[error.start], error.start))
+        return _unreadable(data, "it is not UTF-8: byte 0x%02x at %d" % (data[error.start], error.start))
 
 
-def _no_text(data: bytes, why: str) -> Line:
+def _unreadable(data: bytes, why: str) -> Line:
     return {"line": data[:LINE_SHOWN].decode("utf-8", "backslashreplace")[:LINE_SHOWN], "why": why}

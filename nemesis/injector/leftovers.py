@@ -1,11 +1,11 @@
 """What killed runs left on this host: their folders, and in each what its injector had done and could not undo.
 
-A run's folder has another one in it, `injector`.  It is in use while the injector or its guardian lives.  An injector
+A run's folder has another one in it, `injector`.  It is in use while the injector or its watchdog lives.  An injector
 that has ended in order leaves no state; then its run may still fetch files, and a run that begins has no injector yet.
-So a folder without a state is left alone while it is young, unless its injector ended because the controller was gone.
+So a folder without a state is left alone while it is recent, unless its injector ended because the controller was gone.
 By `force`, whatever a run has here is ended, too.
 
-Where no injector is at work, our table of rules and our queues are nobody's, and go as well: their folder may be gone.
+Where no injector is running, our table of rules and our queues are nobody's, and go as well: their folder may be gone.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ import os
 import re
 import shutil
 import time
-from typing import Any, Dict, List, Optional
+from typing import Any
 
 from onethrone.nemesis.injector import linux, net, queues
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 from onethrone.nemesis.injector.watchdog import STATE, heal_folder
 
-YOUNG_S = 900.0
+RECENT_S = 900.0
 """More than a run needs before its injector, and after it."""
 REMOVE_S = 3.0
 """Maximum seconds to remove a folder."""
@@ -38,43 +38,43 @@ def abandon(injector: str) -> None:
         open(os.path.join(injector, ABANDONED), "wb").close()
 
 
-def clean(above: str, force: bool = False) -> Dict[str, Dict[str, str]]:
-    """Remove the folders below `above`, and undo what was done from there.
+def clean(parent: str, force: bool = False) -> dict[str, dict[str, str]]:
+    """Remove the folders below `parent`, and undo what was done from there.
 
     Returns, by name, those that are `gone`, those of runs that are `live` or may be (`needed`), those that are `stuck`,
     and why.
     """
-    found: Dict[str, Dict[str, str]] = {"gone": {}, "live": {}, "needed": {}, "stuck": {}}
-    for injector in sorted(glob.glob(glob.escape(above) + "/*/injector")):
+    outcome: dict[str, dict[str, str]] = {"gone": {}, "live": {}, "needed": {}, "stuck": {}}
+    for injector in sorted(glob.glob(glob.escape(parent) + "/*/injector")):
         run = os.path.dirname(injector)
         name = os.path.basename(run)
         if not _is_ours(name, injector):
             continue
         try:
             state = _state(injector)
-            if state is not None and _lives(state) and not force:
-                found["live"][name] = "its injector is at work"
+            if state is not None and _is_alive(state) and not force:
+                outcome["live"][name] = "its injector is running"
                 continue
             if state is None and _may_be_needed(injector) and not force:
-                found["needed"][name] = "it is less than %d minutes old" % (YOUNG_S / 60)
+                outcome["needed"][name] = "it is less than %d minutes old" % (RECENT_S / 60)
                 continue
             stuck = [] if state is None else (heal_folder(injector) or {}).get("stuck", [])
             if stuck:
                 raise OSError("; ".join(stuck))
             _remove(run)
         except (OSError, ValueError, KeyError, TypeError) as error:
-            found["stuck"][name] = str(error)
+            outcome["stuck"][name] = str(error)
         else:
-            found["gone"][name] = ""
-    if not found["live"] and _alone(REMOVE_S if found["gone"] else 0.0):
-        _remove_strays(found)
-    return found
+            outcome["gone"][name] = ""
+    if not outcome["live"] and _no_injector_runs(REMOVE_S if outcome["gone"] else 0.0):
+        _remove_orphans(outcome)
+    return outcome
 
 
-def still_broken(above: str) -> List[str]:
-    """What runs below `above` could not undo, and cannot be undone now either.  No injector may be at work."""
-    stuck: List[str] = []
-    for injector in sorted(glob.glob(glob.escape(above) + "/*/injector")):
+def still_broken(parent: str) -> list[str]:
+    """What runs below `parent` could not undo, and cannot be undone now either.  No injector may be running."""
+    stuck: list[str] = []
+    for injector in sorted(glob.glob(glob.escape(parent) + "/*/injector")):
         if _is_ours(os.path.basename(os.path.dirname(injector)), injector):
             with contextlib.suppress(OSError):  # a folder that we may not read is not of a run of ours
                 if (_state(injector) or {}).get("stuck"):
@@ -85,19 +85,19 @@ def still_broken(above: str) -> List[str]:
 
 def _is_ours(name: str, injector: str) -> bool:
     """Whether the folder has a run's name or our program.  Other people's folders may hold an `injector`, too."""
-    named = re.search(r"-\d{8}T\d{6}Z|^clean-[0-9a-f]{8}$", name)
-    return bool(named or glob.glob(glob.escape(injector) + "/onethrone-*"))
+    has_run_name = re.search(r"-\d{8}T\d{6}Z|^clean-[0-9a-f]{8}$", name)
+    return bool(has_run_name or glob.glob(glob.escape(injector) + "/onethrone-*"))
 
 
 def _may_be_needed(injector: str) -> bool:
-    young = time.time() - os.stat(injector).st_mtime < YOUNG_S
+    young = time.time() - os.stat(injector).st_mtime < RECENT_S
     return young and not os.path.exists(os.path.join(injector, ABANDONED))
 
 
-def _alone(within_s: float) -> bool:
-    """Whether no injector is at work.  One that was killed just now may take a moment to be gone."""
+def _no_injector_runs(within_s: float) -> bool:
+    """Whether no injector is running.  One that was killed just now may take a moment to be gone."""
     until = time.monotonic() + within_s
-    while net.alone() is None:
+    while net.lock_host() is None:
         if time.monotonic() >= until:
             return False
         time.sleep(0.05)
@@ -106,7 +106,7 @@ def _alone(within_s: float) -> bool:
 
 def _remove(folder: str) -> None:
     """A program of an injector that was killed just now may still write its last file there."""
-    until = time.monotonic() + PACE.stretched(REMOVE_S)
+    until = time.monotonic() + DEADLINES.scaled(REMOVE_S)
     while True:
         try:
             return shutil.rmtree(folder)
@@ -116,41 +116,41 @@ def _remove(folder: str) -> None:
         time.sleep(0.05)
 
 
-def _remove_strays(found: Dict[str, Dict[str, str]]) -> None:
-    """Delete the rules and queues of ours that no folder knows of, and add them to what was found."""
-    for what, remove in (("rules", _remove_tables), ("queues", _remove_queues)):
+def _remove_orphans(outcome: dict[str, dict[str, str]]) -> None:
+    """Delete the rules and queues of ours that no folder knows of, and add them to the outcome."""
+    for kind, remove in (("rules", _remove_tables), ("queues", _remove_queues)):
         try:
-            found["gone"].update(dict.fromkeys(remove(), ""))
+            outcome["gone"].update(dict.fromkeys(remove(), ""))
         except NotInstalled:
             continue  # without nft there are no rules, and without tc no queues
         except Refused as error:
-            found["stuck"][what] = str(error)
+            outcome["stuck"][kind] = str(error)
 
 
-def _remove_tables() -> List[str]:
+def _remove_tables() -> list[str]:
     ours = net.our_tables()
-    left = net.delete_tables() if ours else []
-    if left:
-        raise Refused("nft did not delete the %s" % ", ".join(left))
+    remaining = net.delete_tables() if ours else []
+    if remaining:
+        raise Refused("nft did not delete the %s" % ", ".join(remaining))
     return ours
 
 
-def _remove_queues() -> List[str]:
-    devices = queues.ours()
+def _remove_queues() -> list[str]:
+    devices = queues.our_devices()
     for device in devices:
         if not queues.delete_root(device):
             raise Refused("tc did not delete the queue on %s" % device)
     return ["queue on %s" % device for device in devices]
 
 
-def _lives(state: Dict[str, Any]) -> bool:
-    return any(who is not None and linux.alive(linux.Identity(*who)) for who in state["injector"])
+def _is_alive(state: dict[str, Any]) -> bool:
+    return any(proc is not None and linux.alive(linux.Identity(*proc)) for proc in state["injector"])
 
 
-def _state(injector: str) -> Optional[Dict[str, Any]]:
+def _state(injector: str) -> dict[str, Any] | None:
     try:
         with open(os.path.join(injector, STATE), encoding="ascii") as file:
-            state: Dict[str, Any] = json.load(file)
+            state: dict[str, Any] = json.load(file)
             return state
     except (FileNotFoundError, ValueError):  # the host lost its power while it was written, and all that it says
         return None

@@ -1,11 +1,11 @@
-"""What /proc says of processes."""
+"""Processes: their state in /proc, and signals to them."""
 
 from __future__ import annotations
 
 import os
 import signal
 import time
-from typing import Dict, List, NamedTuple, Optional
+from typing import NamedTuple
 
 
 class Identity(NamedTuple):
@@ -15,7 +15,7 @@ class Identity(NamedTuple):
     started: int
 
 
-def _stat(path: str) -> Optional[List[str]]:
+def _stat(path: str) -> list[str] | None:
     try:
         with open(path, encoding="utf-8", errors="replace") as stream:
             return stream.read().rsplit(")", 1)[1].split()
@@ -23,7 +23,7 @@ def _stat(path: str) -> Optional[List[str]]:
         return None
 
 
-def identity(pid: int) -> Optional[Identity]:
+def identity(pid: int) -> Identity | None:
     """None if there is no such process, or only its zombie."""
     fields = _stat("/proc/%d/stat" % pid)
     if fields is None or fields[0] in "ZX":
@@ -31,11 +31,11 @@ def identity(pid: int) -> Optional[Identity]:
     return Identity(pid, int(fields[19]))
 
 
-def alive(who: Identity) -> bool:
-    return identity(who.pid) == who
+def alive(proc: Identity) -> bool:
+    return identity(proc.pid) == proc
 
 
-def thread_states(pid: int) -> Dict[int, str]:
+def thread_states(pid: int) -> dict[int, str]:
     """The state letter of each thread: T is stopped."""
     try:
         threads = [int(name) for name in os.listdir("/proc/%d/task" % pid)]
@@ -55,18 +55,18 @@ def stopped(pid: int) -> bool:
     return bool(states) and all(state == "T" for state in states.values())
 
 
-def signal_group(who: Identity, number: int) -> bool:
+def signal_group(proc: Identity, number: int) -> bool:
     """Send a signal to the process and its group; False if it is gone."""
-    if not alive(who):
+    if not alive(proc):
         return False
     try:
-        os.killpg(who.pid, number)
+        os.killpg(proc.pid, number)
     except ProcessLookupError:
         return False
     return True
 
 
-def program(pid: int) -> Optional[str]:
+def program(pid: int) -> str | None:
     """The file that the process runs; None if there is no such process."""
     try:
         return os.readlink("/proc/%d/exe" % pid)
@@ -74,40 +74,40 @@ def program(pid: int) -> Optional[str]:
         return None
 
 
-def family(pid: int) -> List[int]:
+def family(pid: int) -> list[int]:
     """The process and all that descend from it."""
-    children: Dict[int, List[int]] = {}
+    children: dict[int, list[int]] = {}
     for name in os.listdir("/proc"):
         fields = _stat("/proc/%s/stat" % name) if name.isdigit() else None
         if fields is not None:
             children.setdefault(int(fields[1]), []).append(int(name))
-    found = [pid]
-    for parent in found:
-        found += children.get(parent, [])
-    return found
+    pids = [pid]
+    for parent in pids:
+        pids += children.get(parent, [])
+    return pids
 
 
-def signal_family(who: Identity, number: int) -> None:
+def signal_family(proc: Identity, number: int) -> None:
     """Send a signal to the process and all that descend from it, unless it is gone."""
-    for pid in family(who.pid) if alive(who) else []:
+    for pid in family(proc.pid) if alive(proc) else []:
         try:
             os.kill(pid, number)
         except ProcessLookupError:
             continue
 
 
-def kill_one(who: Identity, deadline_s: float = 5.0) -> None:
-    """SIGKILL to this process alone, and wait until it is gone, for so long at most."""
+def kill_one(proc: Identity, deadline_s: float = 5.0) -> None:
+    """SIGKILL to this process alone, and wait until it is gone, at most `deadline_s`."""
     until = time.monotonic() + deadline_s
-    while alive(who) and time.monotonic() < until:
+    while alive(proc) and time.monotonic() < until:
         try:
-            os.kill(who.pid, signal.SIGKILL)
+            os.kill(proc.pid, signal.SIGKILL)
         except ProcessLookupError:
             return
         time.sleep(0.002)
 
 
-def forget_shared_memory(pid: int) -> None:
+def remove_shared_memory(pid: int) -> None:
     """Remove what libfaketime left of a killed process in /dev/shm."""
     for name in ("faketime_shm_%d" % pid, "sem.faketime_sem_%d" % pid):
         try:
@@ -116,11 +116,11 @@ def forget_shared_memory(pid: int) -> None:
             continue
 
 
-def kill(who: Identity, deadline_s: float = 5.0) -> bool:
+def kill(proc: Identity, deadline_s: float = 5.0) -> bool:
     """SIGKILL to the group, and wait until the process is gone."""
-    signal_group(who, signal.SIGKILL)
+    signal_group(proc, signal.SIGKILL)
     until = time.monotonic() + deadline_s
-    while alive(who) and time.monotonic() < until:
+    while alive(proc) and time.monotonic() < until:
         time.sleep(0.002)
-    forget_shared_memory(who.pid)
-    return not alive(who)
+    remove_shared_memory(proc.pid)
+    return not alive(proc)

@@ -16,7 +16,8 @@ The rules:
 3.  The file system has no journal.  With one, a single failed write would make it read-only until it is mounted again.
 4.  A disk lies by the table `flakey ... drop_writes` in the upper device.  The kernel writes the file system out as it
     loads that table.  So the disk keeps a whole file system, as it was at that instant.
-5.  Whatever waits for the disk does so in a thread, with a deadline (`aside`).  One thread at a time changes the disk.
+5.  Whatever waits for the disk does so in a thread, with a deadline (`in_thread`).  One thread at a time changes the
+    disk.
 """
 
 from __future__ import annotations
@@ -27,11 +28,12 @@ import os
 import secrets
 import threading
 import time
+from collections.abc import Generator, Sequence
 from concurrent.futures import Future
-from typing import Any, Callable, Dict, Generator, List, NamedTuple, Optional, Sequence, Set, TypeVar
+from typing import Any, Callable, NamedTuple, TypeVar
 
 from onethrone.nemesis.injector import device_mapper
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.volume import run, unmount
 
@@ -55,7 +57,7 @@ _DROPPING = ("flakey", "0", "1", "1", "drop_writes")
 T = TypeVar("T")
 
 
-class DiskPlace(NamedTuple):
+class DiskLocation(NamedTuple):
     """Where a disk is: all that somebody else needs to remove it."""
 
     path: str
@@ -64,7 +66,7 @@ class DiskPlace(NamedTuple):
     file: str
 
 
-class Written(NamedTuple):
+class WriteProbe(NamedTuple):
     """How a write went."""
 
     took_ms: float
@@ -77,10 +79,10 @@ class MappedDisk:
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self.place = DiskPlace(path, "onethrone-" + secrets.token_hex(4), path.rstrip("/") + ".disk")
-        self.delays: Dict[str, float] = {}
+        self.location = DiskLocation(path, "onethrone-" + secrets.token_hex(4), path.rstrip("/") + ".disk")
+        self.delays: dict[str, float] = {}
         """By fault: the milliseconds by which it delays each read and write."""
-        self.failing: Set[str] = set()
+        self.failing: set[str] = set()
         """Faults that let no write succeed."""
         self.lying = ""
         """The fault that makes it drop writes, if there is one."""
@@ -88,41 +90,41 @@ class MappedDisk:
         """The upper device, in /dev."""
         self._changing = threading.Lock()
 
-    def change(self, how: Callable[[], T], within_s: float = CHANGE_S) -> Generator[float, None, T]:
-        """Call `mount`, `put`, `lie` or `forget` aside, after any such call that is under way."""
+    def change(self, call: Callable[[], T], within_s: float = CHANGE_S) -> Generator[float, None, T]:
+        """Call `mount`, `load_tables`, `lie` or `drop_cache` in a thread, after any such call that is under way."""
 
-        def alone() -> T:
+        def locked() -> T:
             with self._changing:
-                return how()
+                return call()
 
-        return aside(alone, within_s)
+        return in_thread(locked, within_s)
 
     def end(self) -> None:
         """Remove it.  A change that is under way might mount it again, so that comes first, and none comes after."""
-        self._changing.acquire(timeout=PACE.blocking(CHANGE_S))
-        repair(self.place)
-        remove(self.place)
+        self._changing.acquire(timeout=DEADLINES.blocking(CHANGE_S))
+        repair(self.location)
+        remove(self.location)
 
     def mount(self) -> None:
         """Raises Refused."""
         os.makedirs(self.path, exist_ok=True)
-        above = os.stat(os.path.dirname(self.path))
-        with open(self.place.file, "xb") as file:
+        parent = os.stat(os.path.dirname(self.path))
+        with open(self.location.file, "xb") as file:
             file.truncate(SIZE_BYTES)
         with contextlib.suppress(Refused):
             _run("modprobe", "--all", "loop", "dm_mod")  # perhaps nobody has needed them yet
-        below = _run("losetup", "--find", "--show", self.place.file)
-        for device in reversed(_devices(self.place.name)):
+        below = _run("losetup", "--find", "--show", self.location.file)
+        for device in reversed(_devices(self.location.name)):
             below = device_mapper.create(device, "0 %d linear %s 0" % (SIZE_BYTES // SECTOR_BYTES, below))
-        options = "root_owner=%d:%d,lazy_itable_init=0" % (above.st_uid, above.st_gid)
+        options = "root_owner=%d:%d,lazy_itable_init=0" % (parent.st_uid, parent.st_gid)
         _run("mke2fs", "-q", "-t", "ext4", "-O", "^has_journal", "-b", str(BLOCK_BYTES), "-N", "4096", "-E", options,
             below, str(SIZE_BYTES // BLOCK_BYTES - 1))  # fmt: skip
         _run("mount", below, self.path)
         self._node = below
         os.rmdir(os.path.join(self.path, "lost+found"))  # a server may wonder what that is
-        _release(self.place)
+        _release(self.location)
 
-    def targets(self) -> List[List[str]]:
+    def targets(self) -> list[list[str]]:
         """What the faults in force make of the upper and the lower device: a target, and its arguments."""
         if self.lying:
             return [list(_DROPPING), ["linear"]]
@@ -132,38 +134,38 @@ class MappedDisk:
             ["flakey", "0", "1", "1", "error_writes"] if self.failing else ["linear"],
         ]
 
-    def put(self) -> Dict[str, Any]:
+    def load_tables(self) -> dict[str, Any]:
         """Make the disk what the faults in force say.  Returns the tables that the kernel reports.  Raises Refused."""
-        return {"tables": [_load(device, *to) for device, to in zip(_devices(self.place.name), self.targets())]}
+        return {"tables": [_load(device, *to) for device, to in zip(_devices(self.location.name), self.targets())]}
 
-    def write(self) -> Generator[float, None, Written]:
+    def write(self) -> Generator[float, None, WriteProbe]:
         """Write a block past the cache, and see how that goes.  Raises Refused when it does not end."""
-        return (yield from aside(self._write, sum(self.delays.values()) / 1000 + WRITE_S))
+        return (yield from in_thread(self._write, sum(self.delays.values()) / 1000 + WRITE_S))
 
-    def _write(self) -> Written:
-        began, error = time.monotonic(), ""
+    def _write(self) -> WriteProbe:
+        start, error = time.monotonic(), ""
         try:
-            number = os.open(self._node, os.O_WRONLY | os.O_DIRECT)
+            descriptor = os.open(self._node, os.O_WRONLY | os.O_DIRECT)
             try:
                 with mmap.mmap(-1, BLOCK_BYTES) as block:  # O_DIRECT wants whole pages
-                    began = time.monotonic()
-                    os.pwrite(number, block, SIZE_BYTES - BLOCK_BYTES)
+                    start = time.monotonic()
+                    os.pwrite(descriptor, block, SIZE_BYTES - BLOCK_BYTES)
             finally:
-                os.close(number)
+                os.close(descriptor)
         except OSError as failure:
             error = failure.strerror or str(failure)
-        return Written(round((time.monotonic() - began) * 1000, 3), error)
+        return WriteProbe(round((time.monotonic() - start) * 1000, 3), error)
 
-    def lie(self) -> Dict[str, Any]:
+    def lie(self) -> dict[str, Any]:
         """Drop every write from now on.  Returns the evidence.  Raises Refused, OSError."""
         if not self.lying:
             raise Refused("the lie was undone before it began")
-        table = _load(_devices(self.place.name)[0], *_DROPPING, synced=True)
+        table = _load(_devices(self.location.name)[0], *_DROPPING, synced=True)
         if self._keeps_a_write():
             raise Refused("the disk of %s kept a write" % self.path)
         return {"table": table, "write_kept": False}
 
-    def forget(self) -> Dict[str, Any]:
+    def drop_cache(self) -> dict[str, Any]:
         """Lose what only the kernel's cache has, and keep writes again.  No file may be open.
 
         Returns the evidence.  Raises Refused, OSError.
@@ -173,7 +175,7 @@ class MappedDisk:
         with open(self._node, "rb") as device:  # without a user it would be removed
             _run("umount", self.path)
             os.posix_fadvise(device.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-            table = _load(_devices(self.place.name)[0], "linear")
+            table = _load(_devices(self.location.name)[0], "linear")
             _run("mount", self._node, self.path)
         if not self._keeps_a_write():
             raise Refused("the disk of %s still drops writes" % self.path)
@@ -183,74 +185,74 @@ class MappedDisk:
     def _keeps_a_write(self) -> bool:
         """Whether a block that was written and synced can be read back, past the cache.  Raises OSError."""
         content = os.urandom(BLOCK_BYTES)
-        number = os.open(self._node, os.O_RDWR | os.O_DIRECT | os.O_DSYNC)
+        descriptor = os.open(self._node, os.O_RDWR | os.O_DIRECT | os.O_DSYNC)
         try:
             with mmap.mmap(-1, BLOCK_BYTES) as block:
                 block.write(content)
-                os.pwrite(number, block, SIZE_BYTES - BLOCK_BYTES)
-                os.lseek(number, SIZE_BYTES - BLOCK_BYTES, os.SEEK_SET)
-                os.readv(number, [block])
+                os.pwrite(descriptor, block, SIZE_BYTES - BLOCK_BYTES)
+                os.lseek(descriptor, SIZE_BYTES - BLOCK_BYTES, os.SEEK_SET)
+                os.readv(descriptor, [block])
                 return block[:] == content
         finally:
-            os.close(number)
+            os.close(descriptor)
 
 
-def aside(call: Callable[[], T], within_s: float) -> Generator[float, None, T]:
-    """Let a thread make a call that may take long, so that the injector answers others in the meantime.
+def in_thread(call: Callable[[], T], within_s: float) -> Generator[float, None, T]:
+    """Let a thread make a call that may take long, so that the injector serves other requests meanwhile.
 
     Raises what the call raises, and Refused when it takes longer than `within_s`, which a slow host stretches.
     """
-    ended: Future[T] = Future()
+    future: Future[T] = Future()
 
-    def make() -> None:
+    def run_call() -> None:
         try:
-            ended.set_result(call())
+            future.set_result(call())
         except Exception as error:  # noqa: BLE001 - it is raised where it is waited for
-            ended.set_exception(error)
+            future.set_exception(error)
 
-    threading.Thread(target=make, daemon=True).start()
-    within_s = PACE.stretched(within_s)
+    threading.Thread(target=run_call, daemon=True).start()
+    within_s = DEADLINES.scaled(within_s)
     until = time.monotonic() + within_s
-    while not ended.done():
+    while not future.done():
         if time.monotonic() > until:
             raise Refused("the disk did not answer within %.0f s" % within_s)
         yield 0.01
-    return ended.result()
+    return future.result()
 
 
-def repair(place: Optional[Sequence[str]]) -> None:
-    """Let the disk at this `DiskPlace` work again, if there is one."""
-    if place is not None:
-        for device in _devices(DiskPlace(*place).name):
+def repair(location: Sequence[str] | None) -> None:
+    """Let the disk at this `DiskLocation` work again, if there is one."""
+    if location is not None:
+        for device in _devices(DiskLocation(*location).name):
             with contextlib.suppress(Refused):
                 _load(device, "linear")
 
 
-def remove(place: Optional[Sequence[str]]) -> None:
+def remove(location: Sequence[str] | None) -> None:
     """Unmount it, and remove what there is of it."""
-    if place is not None:
-        unmount(DiskPlace(*place).path)
-        _release(DiskPlace(*place))
+    if location is not None:
+        unmount(DiskLocation(*location).path)
+        _release(DiskLocation(*location))
 
 
 def _run(*command: str) -> str:
-    return run(*command, deadline_s=PACE.stretched(COMMAND_S))
+    return run(*command, deadline_s=DEADLINES.scaled(COMMAND_S))
 
 
-def _devices(name: str) -> List[str]:
+def _devices(name: str) -> list[str]:
     """The upper one, which can be slow, and the lower one, which can fail."""
     return [name + "-slow", name + "-failing"]
 
 
-def _release(place: DiskPlace) -> None:
+def _release(location: DiskLocation) -> None:
     """From now on the devices and the file are there for as long as somebody uses them."""
-    for device in _devices(place.name):
+    for device in _devices(location.name):
         with contextlib.suppress(Refused):
             device_mapper.remove(device)
     with contextlib.suppress(Refused, OSError):
-        for loop in _run("losetup", "--noheadings", "--output", "NAME", "--associated", place.file).split():
+        for loop in _run("losetup", "--noheadings", "--output", "NAME", "--associated", location.file).split():
             _run("losetup", "--detach", loop)
-        os.unlink(place.file)
+        os.unlink(location.file)
 
 
 def _load(device: str, target: str, *arguments: str, synced: bool = False) -> str:

@@ -30,17 +30,17 @@ import shutil
 import socket
 import subprocess
 import time
-from typing import Any, Dict, List, NamedTuple, Optional, Tuple
+from typing import Any, NamedTuple
 
 from onethrone.nemesis.injector import TABLE, queues
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 
-Link = Dict[str, Any]
+Link = dict[str, Any]
 
 FAULT_ID = re.compile(r"[A-Za-z0-9_]{1,64}\Z")
 
-INET, DOUBLING = "inet", ("ip", "ip6")
+INET, DUP_FAMILIES = "inet", ("ip", "ip6")
 """The families of our tables: for everything else, and for packets that are doubled."""
 
 # Printed by `describe tcp dport`, which changes nothing: the end of an answer of `nft -i`.
@@ -54,14 +54,14 @@ class Nft:
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
-        self._process: Optional[subprocess.Popen[bytes]] = None
+        self._process: subprocess.Popen[bytes] | None = None
 
     def run(self, *commands: str, deadline_s: float = 5.0) -> str:
         """Each command is one transaction.  Returns what nft printed, its errors included.  Raises Refused."""
         process = self._running()
         assert process.stdin is not None
         assert process.stdout is not None
-        output, deadline_s = b"", PACE.blocking(deadline_s)
+        output, deadline_s = b"", DEADLINES.blocking(deadline_s)
         until = time.monotonic() + deadline_s
         try:
             process.stdin.write("".join(command + "\n" for command in commands).encode() + b"describe tcp dport\n")
@@ -114,33 +114,33 @@ def nft_path() -> str:
     return path
 
 
-_NEIGHBOURS = "nd-neighbor-solicit, nd-neighbor-advert, nd-router-solicit, nd-router-advert"
+_NEIGHBOR_DISCOVERY = "nd-neighbor-solicit, nd-neighbor-advert, nd-router-solicit, nd-router-advert"
 """By which hosts find each other in IPv6, as by ARP in IPv4, which is not filtered."""
 
 
-def delete_tables(within_s: float = 20.0) -> List[str]:
-    """Without a resident nft, and whether our tables are there or not.  Returns those that are still there.
+def delete_tables(within_s: float = 20.0) -> list[str]:
+    """Without a long-running nft, and whether our tables are there or not.  Returns those that are still there.
 
-    It tries again for so long: a host on which an injector died may be short of memory, processes and time.  Raises
+    It retries for `within_s`: a host on which an injector died may be short of memory, processes and time.  Raises
     Refused where nobody knows what is there.
     """
     until = time.monotonic() + within_s
     while True:
-        for family in (INET, *DOUBLING):
+        for family in (INET, *DUP_FAMILIES):
             with contextlib.suppress(OSError, Refused, subprocess.TimeoutExpired):
                 subprocess.run(
-                    [nft_path(), "-f", "-"], input=_removal(family).encode(), timeout=PACE.blocking(5), check=False
+                    [nft_path(), "-f", "-"], input=_removal(family).encode(), timeout=DEADLINES.blocking(5), check=False
                 )
         try:
-            left = our_tables()
+            remaining = our_tables()
         except NotInstalled:
             return []  # without nft there are no rules
         except Refused:
             if time.monotonic() > until:
                 raise
         else:
-            if not left or time.monotonic() > until:
-                return left
+            if not remaining or time.monotonic() > until:
+                return remaining
         time.sleep(0.2)
 
 
@@ -148,24 +148,24 @@ def _removal(family: str) -> str:
     return "add table %s %s; delete table %s %s" % (family, TABLE, family, TABLE)
 
 
-def our_tables() -> List[str]:
+def our_tables() -> list[str]:
     """Our tables of nftables on this host, as `nft` lists them: none where the kernel lets us see none, since we have
     made none there either.  Raises Refused."""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             [nft_path(), "list", "tables"],
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
-            timeout=PACE.blocking(5),
+            timeout=DEADLINES.blocking(5),
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Refused("nft failed: %s" % error) from None
-    return [line for line in done.stdout.decode("utf-8", "replace").splitlines() if line.split()[2:] == [TABLE]]
+    return [line for line in result.stdout.decode("utf-8", "replace").splitlines() if line.split()[2:] == [TABLE]]
 
 
-def alone() -> Optional[socket.socket]:
-    """What makes the caller the only injector of this host, for as long as it is open; None: there is one already.
+def lock_host() -> socket.socket | None:
+    """Make the caller the only injector of this host while the socket is open; None if there is one already.
 
     An abstract socket's name exists once per network namespace, and ends with its process.
     """
@@ -185,7 +185,7 @@ class ControlPath(NamedTuple):
     port: int
 
 
-def control_path(ssh_connection: str) -> Optional[ControlPath]:
+def control_path(ssh_connection: str) -> ControlPath | None:
     """From $SSH_CONNECTION; None where the connection is none of the network's (sshd -i says UNKNOWN)."""
     fields = ssh_connection.split()
     try:
@@ -197,7 +197,7 @@ def control_path(ssh_connection: str) -> Optional[ControlPath]:
 class NetFault(NamedTuple):
     """What one fault does here: links by the address that packets come from, or the whole host cut off."""
 
-    links: Dict[str, Link]
+    links: dict[str, Link]
     isolate: bool = False
     cut: bool = True  # False in the half of a flap in which the links are whole
 
@@ -207,36 +207,36 @@ class Rules:
 
     def __init__(self, folder: str) -> None:
         self.nft = Nft(folder)
-        self.faults: Dict[str, NetFault] = {}
-        self.control: List[ControlPath] = []
-        self._doubling: List[str] = []
+        self.faults: dict[str, NetFault] = {}
+        self.control: list[ControlPath] = []
+        self._dup_families: list[str] = []
         """The families of which there is a table that doubles packets."""
 
-    def set(self, fault_id: str, fault: Optional[NetFault]) -> Dict[str, Any]:
-        """Put a fault in force, change it, or (None) take it back; returns what was read back from the kernel.
+    def set(self, fault_id: str, fault: NetFault | None) -> dict[str, Any]:
+        """Put a fault in force, change it, or (None) undo it; returns what was read back from the kernel.
 
         Raises Refused, and then the kernel holds what it held before.
         """
-        before, counted = dict(self.faults), {}
+        before, counters = dict(self.faults), {}
         if fault is None:
             if fault_id not in self.faults:
                 return {"rules": 0}
-            counted = self._packets(self.nft.run(*self._listing())).get(fault_id, {})
+            counters = self._packets(self.nft.run(*self._listing())).get(fault_id, {})
             del self.faults[fault_id]
         else:
             self.faults[fault_id] = fault
         try:
-            listing = self._replace(gone=fault_id if fault is None else None)
+            listing = self._replace(removed=fault_id if fault is None else None)
         except Refused:
             self.faults = before
             raise
         verified = {"rules": sum(1 for comment in _comments(listing) if comment.split()[0] == fault_id)}
         if fault is None:
-            verified.update(counted)
+            verified.update(counters)
         return verified
 
     def heal(self) -> None:
-        """Take everything back.  Raises Refused if the table is still there, and the faults with it."""
+        """Undo all faults.  Raises Refused if the table is still there, and the faults with it."""
         before, self.faults = self.faults, {}
         try:
             self._replace(None)
@@ -252,65 +252,67 @@ class Rules:
     def close(self) -> None:
         self.nft.close()
 
-    def _replace(self, gone: Optional[str]) -> str:
+    def _replace(self, removed: str | None) -> str:
         if not self.faults:
-            output = self.nft.run(*map(_removal, (INET, *self._doubling)), "list tables")
+            output = self.nft.run(*map(_removal, (INET, *self._dup_families)), "list tables")
             if any(line.split()[2:] == [TABLE] for line in output.splitlines()) or "Error:" in output:
                 raise Refused("the table %s cannot be removed: %s" % (TABLE, output.strip()))
-            self._doubling = []
+            self._dup_families = []
             return ""
-        before, rules = self._doubling, [rule for fault in self.faults.items() for rule in _rules(*fault)]
-        self._doubling = sorted({rule.family for rule in rules} - {INET})
-        script, expected = self._render(rules, gone, before)
+        before, rules = self._dup_families, [rule for fault in self.faults.items() for rule in _rules(*fault)]
+        self._dup_families = sorted({rule.family for rule in rules} - {INET})
+        script, expected = self._render(rules, removed, before)
         output = self.nft.run(script, *self._listing())
         if "Error:" in output:
             raise Refused("nft does not take the rules: %s" % _first_error(output))
-        found = _comments(output)
-        if found != expected:
+        actual = _comments(output)
+        if actual != expected:
             raise Refused(
                 "the rules read back are not those that were asked for: missing %s, unexpected %s"
-                % (sorted(set(expected) - set(found)), sorted(set(found) - set(expected)))
+                % (sorted(set(expected) - set(actual)), sorted(set(actual) - set(expected)))
             )
         return output
 
-    def _listing(self) -> List[str]:
-        return ["list table %s %s" % (family, TABLE) for family in (INET, *self._doubling)]
+    def _listing(self) -> list[str]:
+        return ["list table %s %s" % (family, TABLE) for family in (INET, *self._dup_families)]
 
-    def _render(self, rules: List[Rule], gone: Optional[str], before: List[str]) -> Tuple[str, List[str]]:
+    def _render(self, rules: list[Rule], removed: str | None, before: list[str]) -> tuple[str, list[str]]:
         """The script, and the comments that it leaves.  `before`: the families that had a table for doubling."""
         commands = []
-        for family in (INET, *self._doubling):
+        for family in (INET, *self._dup_families):
             table = "%s %s" % (family, TABLE)
             commands.append("add table " + table)
             for chain in ("input", "output"):
                 hook = "{ type filter hook %s priority -300; policy accept; }" % chain
                 commands += ["add chain %s %s %s" % (table, chain, hook), "flush chain %s %s" % (table, chain)]
             commands += ["add counter %s c_%s" % (table, fault_id) for fault_id in self.faults]
-            passing = ['input iifname "lo" accept', 'output oifname "lo" accept']
+            accepted = ['input iifname "lo" accept', 'output oifname "lo" accept']
             for peer in sorted(set(self.control)):
-                of_peer = "ip6" if ":" in peer.address else "ip"
-                if family == INET and of_peer == "ip6":  # or its neighbours forget the way there within a minute
-                    passing += ["%s icmpv6 type { %s } accept" % (chain, _NEIGHBOURS) for chain in ("input", "output")]
-                if family in (INET, of_peer):
-                    passing.append("input %s saddr %s tcp dport %d accept" % (of_peer, peer.address, peer.port))
-                    passing.append("output %s daddr %s tcp sport %d accept" % (of_peer, peer.address, peer.port))
-            own = [rule.text for rule in rules if rule.family == family]
-            commands += ["add rule %s %s" % (table, text) for text in passing + own]
-            if gone is not None and (family == INET or family in before):
-                commands.append("delete counter %s c_%s" % (table, gone))
-        commands += [_removal(family) for family in before if family not in self._doubling]
+                peer_family = "ip6" if ":" in peer.address else "ip"
+                if family == INET and peer_family == "ip6":  # or its neighbors forget the way there within a minute
+                    accepted += [
+                        "%s icmpv6 type { %s } accept" % (chain, _NEIGHBOR_DISCOVERY) for chain in ("input", "output")
+                    ]
+                if family in (INET, peer_family):
+                    accepted.append("input %s saddr %s tcp dport %d accept" % (peer_family, peer.address, peer.port))
+                    accepted.append("output %s daddr %s tcp sport %d accept" % (peer_family, peer.address, peer.port))
+            fault_rules = [rule.text for rule in rules if rule.family == family]
+            commands += ["add rule %s %s" % (table, text) for text in accepted + fault_rules]
+            if removed is not None and (family == INET or family in before):
+                commands.append("delete counter %s c_%s" % (table, removed))
+        commands += [_removal(family) for family in before if family not in self._dup_families]
         return "; ".join(commands), sorted(rule.comment for rule in rules)
 
-    def _packets(self, listing: str) -> Dict[str, Dict[str, int]]:
-        found = re.findall(r"counter c_(\w+) \{\s*packets (\d+) bytes (\d+)", listing)
-        counted: Dict[str, Dict[str, int]] = {}
-        for fault_id, packets, size in found:
-            of_fault = counted.setdefault(fault_id, {"packets": 0, "bytes": 0})
-            of_fault["packets"] += int(packets)
-            of_fault["bytes"] += int(size)
-        return counted
+    def _packets(self, listing: str) -> dict[str, dict[str, int]]:
+        rows = re.findall(r"counter c_(\w+) \{\s*packets (\d+) bytes (\d+)", listing)
+        counters: dict[str, dict[str, int]] = {}
+        for fault_id, packets, size in rows:
+            counter = counters.setdefault(fault_id, {"packets": 0, "bytes": 0})
+            counter["packets"] += int(packets)
+            counter["bytes"] += int(size)
+        return counters
 
-    def packets(self) -> Dict[str, Dict[str, int]]:
+    def packets(self) -> dict[str, dict[str, int]]:
         """By fault: how many packets and bytes it has taken so far."""
         return self._packets(self.nft.run(*self._listing())) if self.faults else {}
 
@@ -323,42 +325,46 @@ class Rule(NamedTuple):
     comment: str
 
 
-def _rules(fault_id: str, fault: NetFault) -> List[Rule]:
-    found = []
+def _rules(fault_id: str, fault: NetFault) -> list[Rule]:
+    rules = []
     for number, (chain, match, verb) in enumerate(_matches(fault)):
-        comment, (word, *to) = "%s %d %s" % (fault_id, number, verb), verb.split()
-        deed = {"queue": "meta priority set %s", "duplicate": "dup to %s"}[word] % to[0] if to else "drop"
-        family = match.split()[0] if word == "duplicate" else INET
-        found.append(
-            Rule(family, '%s %s counter name c_%s %s comment "%s"' % (chain, match, fault_id, deed, comment), comment)
+        comment, (name, *to) = "%s %d %s" % (fault_id, number, verb), verb.split()
+        statement = {"queue": "meta priority set %s", "duplicate": "dup to %s"}[name] % to[0] if to else "drop"
+        family = match.split()[0] if name == "duplicate" else INET
+        rules.append(
+            Rule(
+                family,
+                '%s %s counter name c_%s %s comment "%s"' % (chain, match, fault_id, statement, comment),
+                comment,
+            )
         )
-    return found
+    return rules
 
 
-def _matches(fault: NetFault) -> List[Tuple[str, str, str]]:
+def _matches(fault: NetFault) -> list[tuple[str, str, str]]:
     if not fault.cut:
         return []
     if fault.isolate:
         return [("input", "", "isolate"), ("output", "", "isolate")]
-    found = []
+    matches = []
     for address, link in fault.links.items():
         family = "ip6" if ":" in address else "ip"
         source = "%s saddr %s" % (family, address)
         if link.get("class"):
-            found.append(("output", "%s daddr %s" % (family, address), "queue %s" % link["class"]))
+            matches.append(("output", "%s daddr %s" % (family, address), "queue %s" % link["class"]))
         if link.get("duplicate"):
             match = "%s daddr %s %s" % (family, address, _share(link["duplicate"]["percent"]))
-            found.append(("output", match, "duplicate %s" % address))
+            matches.append(("output", match, "duplicate %s" % address))
         if link.get("drop"):
-            found.append(("input", source, "drop"))
+            matches.append(("input", source, "drop"))
         if link.get("loss_percent"):
-            found.append(("input", "%s %s" % (source, _share(link["loss_percent"])), "loss"))
+            matches.append(("input", "%s %s" % (source, _share(link["loss_percent"])), "loss"))
         if link.get("bytes_per_s"):
             rate = int(link["bytes_per_s"])
             burst = max(MIN_BURST_BYTES, rate // 4)
             limit = "limit rate over %d bytes/second burst %d bytes" % (rate, burst)
-            found.append(("input", "%s %s" % (source, limit), "rate"))
-    return found
+            matches.append(("input", "%s %s" % (source, limit), "rate"))
+    return matches
 
 
 def _share(percent: float) -> str:
@@ -367,7 +373,7 @@ def _share(percent: float) -> str:
     return "numgen random mod 10000 < %d" % share if share < 10_000 else ""
 
 
-def _comments(listing: str) -> List[str]:
+def _comments(listing: str) -> list[str]:
     """Of the rules that do something, sorted; those that only let pass have none."""
     return sorted(re.findall(r' comment "([^"]*)"', listing))
 
@@ -379,7 +385,7 @@ def _first_error(output: str) -> str:
 LINK_VERBS = ("drop", "loss_percent", "bytes_per_s", "duplicate")
 
 
-def check_links(links: object) -> Dict[str, Link]:
+def check_links(links: object) -> dict[str, Link]:
     """The links of a request.  Raises Refused, naming the address and what is wrong with it."""
     if not isinstance(links, dict) or not links:
         raise Refused('"links" has to be an object: address -> what happens to packets from it')
@@ -395,8 +401,8 @@ def check_links(links: object) -> Dict[str, Link]:
             number = link.get(verb, 1)
             if isinstance(number, bool) or not isinstance(number, (int, float)) or not 0 < number <= 1e10:
                 raise Refused("links: %s: %s: %r is not a number above 0" % (address, verb, number))
-        doubled = link.get("duplicate", {"percent": 1})
-        percent = doubled.get("percent") if isinstance(doubled, dict) else None
+        duplicate = link.get("duplicate", {"percent": 1})
+        percent = duplicate.get("percent") if isinstance(duplicate, dict) else None
         if isinstance(percent, bool) or not isinstance(percent, (int, float)) or not 0 < percent <= 100:
             raise Refused("links: %s: duplicate: percent: %r is not a number above 0, at most 100" % (address, percent))
         if link.get("loss_percent", 1) > 100:

@@ -2,7 +2,7 @@
 
 The model.  A device that a fault needs gets a root queue of ours, an htb whose default is to hold nothing up.  Under it
 hangs one class per fault and address, with the discipline that does the work: tbf (so many bytes a second, the rest
-waits) or netem (delayed, reordered, damaged).  Which packets go into a class is said by a rule in our nftables
+waits) or netem (delayed, reordered, damaged).  Which packets go into a class is decided by a rule in our nftables
 table (`meta priority set`), so that nothing else that the host sends is slowed down, the control path least of all.
 
 A link that is held up is a tbf with hardly any rate.  A frame of ours uses up what it would let through at once.  When
@@ -26,9 +26,9 @@ import os
 import socket
 import subprocess
 import time
-from typing import Any, Dict, List, NamedTuple
+from typing import Any, NamedTuple
 
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import NotInstalled, Refused
 
 ROOT = "7e1e:"
@@ -38,7 +38,7 @@ DEADLINE_S = 5.0
 QUEUE_S = 10
 """Seconds of traffic, at the link's rate, that a queue holds.  More is dropped, as by any router."""
 
-Link = Dict[str, Any]
+Link = dict[str, Any]
 
 VERBS = ("slow", "delay", "reorder", "corrupt", "hold")
 
@@ -71,12 +71,12 @@ class Queues:
     """The queues in force, by fault and address."""
 
     def __init__(self) -> None:
-        self.faults: Dict[str, Dict[str, Queue]] = {}
+        self.faults: dict[str, dict[str, Queue]] = {}
 
-    def devices(self) -> List[str]:
+    def devices(self) -> list[str]:
         return sorted({queue.device for queues in self.faults.values() for queue in queues.values()})
 
-    def plan(self, links: Dict[str, Link]) -> Dict[str, Queue]:
+    def plan(self, links: dict[str, Link]) -> dict[str, Queue]:
         """The queues that the links need; nothing is done yet.  Raises Refused."""
         taken = {queue.minor for queues in self.faults.values() for queue in queues.values()}
         free = (minor for minor in range(3, 0xFFF) if minor not in taken)
@@ -85,13 +85,13 @@ class Queues:
             device = _device(address)
             if not device:
                 continue
-            words = _held(HELD_BYTES_PER_S, _frame_bytes(device)) if "hold" in link else discipline(link)
-            planned[address] = Queue(device, minor, words, "hold" in link)
+            arguments = _holding_tbf(HELD_BYTES_PER_S, _frame_bytes(device)) if "hold" in link else discipline(link)
+            planned[address] = Queue(device, minor, arguments, "hold" in link)
         if not planned:
             raise Refused("there is no route to %s" % ", ".join(links))
         return planned
 
-    def add(self, fault_id: str, queues: Dict[str, Queue]) -> Dict[str, Any]:
+    def add(self, fault_id: str, queues: dict[str, Queue]) -> dict[str, Any]:
         """Make them, and read them back.  Raises Refused, and then there are none of the fault's."""
         script = []
         for device in sorted({queue.device for queue in queues.values()}):
@@ -110,13 +110,13 @@ class Queues:
             leaf = (queue.device, queue.classid, queue.handle, queue.discipline)
             script.append("qdisc add dev %s parent %s handle %s %s" % leaf)
         try:
-            _tc("-batch", "-", given="\n".join(script) + "\n")
+            _tc("-batch", "-", stdin="\n".join(script) + "\n")
             missing = [queue for queue in queues.values() if queue.handle not in _handles(queue.device)]
             if missing:
                 raise Refused("the kernel does not list %s" % ", ".join(queue.handle for queue in missing))
             for queue in queues.values():
                 if queue.holds:
-                    _use_up(queue)
+                    _drain_tokens(queue)
         except Refused:
             with contextlib.suppress(Refused):  # why they could not be made is what counts
                 self.remove(fault_id)
@@ -128,14 +128,16 @@ class Queues:
         for queue in self.faults.get(fault_id, {}).values():
             if queue.holds:
                 _release(queue)
-        own = self.faults.get(fault_id, {}).values()
-        kept = {queue.device for other, queues in self.faults.items() if other != fault_id for queue in queues.values()}
-        for device in sorted({queue.device for queue in own} - kept):
+        fault_queues = self.faults.get(fault_id, {}).values()
+        in_use = {
+            queue.device for other, queues in self.faults.items() if other != fault_id for queue in queues.values()
+        }
+        for device in sorted({queue.device for queue in fault_queues} - in_use):
             if not delete_root(device):
                 raise Refused("our queue on %s cannot be removed" % device)
-        for queue in own:
+        for queue in fault_queues:
             where = ("dev", queue.device, "classid", queue.classid)
-            if queue.device in kept and _tc("class", "show", *where).strip():
+            if queue.device in in_use and _tc("class", "show", *where).strip():
                 _tc("class", "del", *where)
         self.faults.pop(fault_id, None)  # only now, or a second try would find nothing to undo, and succeed
 
@@ -144,7 +146,7 @@ class Queues:
             self.remove(fault_id)
 
 
-def check_routes(addresses: List[str]) -> None:
+def check_routes(addresses: list[str]) -> None:
     """Raises Refused if this host has no route to one of the addresses."""
     unrouted = [address for address in addresses if not _device(address)]
     if unrouted:
@@ -152,7 +154,7 @@ def check_routes(addresses: List[str]) -> None:
 
 
 def discipline(link: Link) -> str:
-    """The discipline's words for tc.  Raises Refused."""
+    """The discipline's arguments for tc.  Raises Refused."""
     verb, params = next((verb, link[verb]) for verb in VERBS if verb in link)
     if not isinstance(params, dict) or set(link) != {verb}:
         raise Refused("a link that is queued takes one of %s, with an object" % ", ".join(VERBS))
@@ -176,7 +178,7 @@ def discipline(link: Link) -> str:
     return "netem limit 100000 %s %g%%" % (verb, share)
 
 
-def _held(bytes_per_s: int, burst: int) -> str:
+def _holding_tbf(bytes_per_s: int, burst: int) -> str:
     return "tbf rate %dbps burst %d limit %d" % (bytes_per_s, burst, HELD_MAX_BYTES)
 
 
@@ -189,7 +191,7 @@ def _frame_bytes(device: str) -> int:
         return 1514
 
 
-def _use_up(queue: Queue) -> None:
+def _drain_tokens(queue: Queue) -> None:
     """Send a frame through the queue that is as long as what it would let through now.  Raises Refused."""
     _send_frame(queue, _frame_bytes(queue.device))
     sent = _statistics(queue).get("bytes", 0)
@@ -201,7 +203,7 @@ def _release(queue: Queue) -> None:
     """Everything in the queue leaves at once.  Packets that do not within `RELEASED_S` are lost, as by any switch."""
     where = "qdisc change dev %s parent %s handle %s " % (queue.device, queue.classid, queue.handle)
     try:
-        _tc(*where.split(), *_held(1_250_000_000, HELD_MAX_BYTES).split())
+        _tc(*where.split(), *_holding_tbf(1_250_000_000, HELD_MAX_BYTES).split())
         _send_frame(queue, 60)  # the kernel looks at a queue when something comes into it
         until = time.monotonic() + RELEASED_S
         while _statistics(queue).get("qlen", 0) and time.monotonic() < until:
@@ -222,15 +224,15 @@ def _send_frame(queue: Queue, length: int) -> None:
         raise Refused("no frame can be sent on %s: %s" % (queue.device, error)) from None
 
 
-def _statistics(queue: Queue) -> Dict[str, Any]:
-    listed = json.loads(_tc("-json", "-s", "qdisc", "show", "dev", queue.device) or "[]")
-    return next((qdisc for qdisc in listed if qdisc["handle"] == queue.handle), {})
+def _statistics(queue: Queue) -> dict[str, Any]:
+    qdiscs = json.loads(_tc("-json", "-s", "qdisc", "show", "dev", queue.device) or "[]")
+    return next((qdisc for qdisc in qdiscs if qdisc["handle"] == queue.handle), {})
 
 
-def ours() -> List[str]:
+def our_devices() -> list[str]:
     """The devices that have a root queue of ours.  Raises Refused."""
-    listed = json.loads(_tc("-json", "qdisc", "show") or "[]")
-    return [str(qdisc["dev"]) for qdisc in listed if qdisc.get("root") and qdisc.get("handle") == ROOT]
+    qdiscs = json.loads(_tc("-json", "qdisc", "show") or "[]")
+    return [str(qdisc["dev"]) for qdisc in qdiscs if qdisc.get("root") and qdisc.get("handle") == ROOT]
 
 
 def delete_root(device: str) -> bool:
@@ -244,39 +246,38 @@ def delete_root(device: str) -> bool:
     return True
 
 
-def _root(device: str) -> Dict[str, Any]:
-    listed = json.loads(_tc("-json", "qdisc", "show", "dev", device) or "[]")
-    return next((qdisc for qdisc in listed if qdisc.get("root")), {})
+def _root(device: str) -> dict[str, Any]:
+    qdiscs = json.loads(_tc("-json", "qdisc", "show", "dev", device) or "[]")
+    return next((qdisc for qdisc in qdiscs if qdisc.get("root")), {})
 
 
-def _handles(device: str) -> List[str]:
+def _handles(device: str) -> list[str]:
     return [qdisc["handle"] for qdisc in json.loads(_tc("-json", "qdisc", "show", "dev", device) or "[]")]
 
 
 def _device(address: str) -> str:
     """The device that packets to the address leave by; empty if there is no route."""
     try:
-        found = json.loads(_run(["ip", "-json", "route", "get", address]) or "[]")
+        routes = json.loads(_run(["ip", "-json", "route", "get", address]) or "[]")
     except Refused as error:
         if "RTNETLINK answers" not in str(error):  # the kernel's no: unreachable, prohibited, or a black hole
             raise
         return ""
-    return str(found[0].get("dev", "")) if found else ""
+    return str(routes[0].get("dev", "")) if routes else ""
 
 
-def _tc(*words: str, given: str = "") -> str:
-    return _run(["tc", *words], given)
+def _tc(*arguments: str, stdin: str = "") -> str:
+    return _run(["tc", *arguments], stdin)
 
 
-def _run(command: List[str], given: str = "") -> str:
+def _run(command: list[str], stdin: str = "") -> str:
     environment = dict(os.environ, PATH=os.environ.get("PATH", "") + ":/usr/sbin:/sbin", LC_ALL="C")
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
-            input=given.encode(),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            timeout=PACE.blocking(DEADLINE_S),
+            input=stdin.encode(),
+            capture_output=True,
+            timeout=DEADLINES.blocking(DEADLINE_S),
             check=False,
             env=environment,
         )
@@ -284,7 +285,7 @@ def _run(command: List[str], given: str = "") -> str:
         raise NotInstalled("%s is not installed on this host: apt install iproute2" % command[0]) from None
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Refused("%s cannot be run: %s" % (command[0], error)) from None
-    if done.returncode != 0:
-        said = done.stderr.decode("utf-8", "replace").strip().splitlines()
-        raise Refused("%s: %s" % (" ".join(command[:4]), said[0] if said else "exit status %d" % done.returncode))
-    return done.stdout.decode("utf-8", "replace")
+    if result.returncode != 0:
+        errors = result.stderr.decode("utf-8", "replace").strip().splitlines()
+        raise Refused("%s: %s" % (" ".join(command[:4]), errors[0] if errors else "exit status %d" % result.returncode))
+    return result.stdout.decode("utf-8", "replace")

@@ -1,4 +1,4 @@
-"""The relay: joins its standard input and output, an SSH channel, to the resident's socket, until either ends."""
+"""The relay: joins its standard input and output, an SSH channel, to the daemon's socket, until either ends."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 The model.  A thread sleeps for `PERIOD_S`, again and again, and each time sees by CLOCK_MONOTONIC how late it woke.
 Where a thread that has nothing to do is late, so is every other process of this host, the server among them.  A
-thread, and not the resident's loop: that waits for `nft` and for files now and then, and is late without any need.
+thread, and not the daemon's loop: that waits for `nft` and for files now and then, and is late without any need.
 
     wakes       |   |   |   |            |     |   |   |   |   |   |   |
     late                         ^^^^^^^    ^
@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import Any, Dict, List, Optional, Tuple
+from typing import Any
 
 PERIOD_S = 0.05
 """Seconds between two wakes: twenty a second take less than a thousandth of a core."""
@@ -42,27 +42,27 @@ within that second.
 RECOVERED_S = 1.0
 """Seconds in time after which a host has recovered: what had to wait is done by then, within that same second."""
 
-Event = Tuple[str, Dict[str, Any]]
+Event = tuple[str, dict[str, Any]]
 """Its name, and its fields."""
 
 
-class Wakes:
-    """The wakes of one thread, each told by when it was, in nanoseconds; a wake makes at most one event."""
+class WakeupTracker:
+    """The wakes of one thread, each given by its time in nanoseconds; a wake makes at most one event."""
 
     def __init__(self, now: int) -> None:
         self.woke = now
         """The last wake."""
-        self._starved_since: Optional[int] = None
+        self._starved_since: int | None = None
         self._late_at = now
         """The last moment at which it was late."""
         self._longest = 0
 
-    def wake(self, now: int) -> Optional[Event]:
-        event = self.look(now)
+    def wake(self, now: int) -> Event | None:
+        event = self.check(now)
         self.woke = now
         return event
 
-    def look(self, now: int) -> Optional[Event]:
+    def check(self, now: int) -> Event | None:
         """As if it woke now, while it still sleeps."""
         late = now - self.woke - round(PERIOD_S * 1e9)
         if late > LATE_S * 1e9:
@@ -84,23 +84,23 @@ class Gauge:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._wakes = Wakes(time.monotonic_ns())
-        self._events: List[Event] = []
+        self._wakes = WakeupTracker(time.monotonic_ns())
+        self._events: list[Event] = []
         threading.Thread(target=self._measure, name="starvation", daemon=True).start()
 
     def _measure(self) -> None:
         while True:
             time.sleep(PERIOD_S)
             with self._lock:
-                self._note(self._wakes.wake(time.monotonic_ns()))
+                self._record(self._wakes.wake(time.monotonic_ns()))
 
-    def _note(self, event: Optional[Event]) -> None:
+    def _record(self, event: Event | None) -> None:
         if event is not None:
             self._events.append(event)
 
-    def take(self) -> List[Event]:
+    def pop_events(self) -> list[Event]:
         """The events since the last call."""
         with self._lock:
-            self._note(self._wakes.look(time.monotonic_ns()))
+            self._record(self._wakes.check(time.monotonic_ns()))
             events, self._events = self._events, []
             return events

@@ -1,8 +1,8 @@
-"""The files in which servers keep their promises (`disk` in a server's definition), and how they are watched.
+"""The files in which servers persist epochs and votes (`disk` in a server's definition), and how they are watched.
 
-When a server has ended, all of its files are read.  Those of a server with `watch` are also read while it runs, each
-time that one was written: the kernel watches the folders that hold them (inotify).  New folders are found twice a
-second.  Where the kernel cannot watch them, every file is read as often.
+When a server has stopped, all of its files are read.  Those of a server with `watch` are also read while it runs,
+after each write: the kernel watches the folders that hold them (inotify).  A scan finds new folders twice a second.
+Without inotify, each scan reads every file.
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ from __future__ import annotations
 import base64
 import glob
 import os
+from collections.abc import Iterable
 from fnmatch import fnmatchcase
-from typing import Callable, Dict, Iterable, List, Tuple
+from typing import Callable
 
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.inotify import MOVED_HERE, WRITTEN, Inotify
@@ -19,48 +20,48 @@ from onethrone.nemesis.injector.inotify import MOVED_HERE, WRITTEN, Inotify
 FILES_MAX, BYTES_MAX = 1000, 1 << 16
 """Maximum number of files that are read at once, and of the bytes in all of them."""
 
-Report = Callable[[List[str]], None]
+Report = Callable[[list[str]], None]
 """Takes the paths of files that have changed."""
 
 
-def files_of(patterns: Iterable[str]) -> List[str]:
+def files_of(patterns: Iterable[str]) -> list[str]:
     return [path for pattern in patterns for path in glob.glob(pattern) if os.path.isfile(path)]
 
 
-def read(paths: List[str]) -> Dict[str, str]:
+def read(paths: list[str]) -> dict[str, str]:
     """By path: the files' content in base64.  Raises OSError, Refused."""
     if len(paths) > FILES_MAX:
         raise Refused("there are %d files; at most %d are read" % (len(paths), FILES_MAX))
-    found, left = {}, BYTES_MAX
+    contents, budget = {}, BYTES_MAX
     for path in paths:
         with open(path, "rb") as file:
-            content = file.read(left + 1)
-        left -= len(content)
-        if left < 0:
+            content = file.read(budget + 1)
+        budget -= len(content)
+        if budget < 0:
             raise Refused("the files hold more than %d bytes" % BYTES_MAX)
-        found[path] = base64.b64encode(content).decode("ascii")
-    return found
+        contents[path] = base64.b64encode(content).decode("ascii")
+    return contents
 
 
-class WatchedDisks:
+class StateFileWatcher:
     """The files of all servers that are watched."""
 
     def __init__(self) -> None:
         self._inotify = Inotify()
         self.fd = self._inotify.fd
-        self._servers: Dict[str, Tuple[List[str], Report]] = {}
-        self._folders: Dict[int, Tuple[str, str]] = {}
+        self._servers: dict[str, tuple[list[str], Report]] = {}
+        self._folders: dict[int, tuple[str, str]] = {}
         """By watch: the folder, and whose files it holds."""
 
-    def watch(self, server: str, patterns: List[str], report: Report) -> None:
+    def watch(self, server: str, patterns: list[str], report: Report) -> None:
         """From now on, report the files that match as they change."""
         self._servers[server] = (patterns, report)
 
-    def look(self) -> None:
+    def scan(self) -> None:
         """Find new folders, and report what is in them."""
-        known = {folder for folder, _ in self._folders.values()}
+        watched = {folder for folder, _ in self._folders.values()}
         for server, (patterns, report) in self._servers.items():
-            for folder in {folder for pattern in patterns for folder in glob.glob(os.path.dirname(pattern))} - known:
+            for folder in {folder for pattern in patterns for folder in glob.glob(os.path.dirname(pattern))} - watched:
                 watch = self._inotify.watch(folder, WRITTEN | MOVED_HERE)
                 if watch >= 0:
                     self._folders[watch] = (folder, server)

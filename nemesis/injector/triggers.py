@@ -7,10 +7,10 @@ begins as soon as the event is in it.  It knows no system, only what to look for
      "lines": [["\\"role\\":\\"LOOKING\\""]], "nth": 1, "after_ms": 0, "within_s": 10}}
 
 An event is some lines that come one after the other, with any others between them.  Each is known by the texts that it
-holds.  There are no patterns, so looking at a line takes no longer than reading it.  The rules:
+holds.  There are no patterns, so matching a line takes no longer than reading it.  The rules:
 
 1.  Only lines count that are written after the request came.
-2.  The kernel wakes us when a file changes (inotify).  Where it cannot, the files are looked at every 20 ms.
+2.  The kernel wakes us when a file changes (inotify).  Where it cannot, the files are polled every 20 ms.
 3.  An event that does not come within `within_s` is missed: the request is refused, and nothing was done.
 4.  A request waits until it begins, is missed, or is `disarmed`; the lease ends it, too.  So nothing waits for ever.
 5.  Its answer says how late the fault was in effect (`late_ms`): after the event was written, and `after_ms` were over.
@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import os
 import time
-from typing import Any, Callable, Dict, List, Optional, Set
+from typing import Any, Callable
 
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
@@ -36,18 +36,18 @@ Later = Callable[[float, Callable[[], None]], None]
 
 
 class Trigger:
-    """One request that waits.  `begin` is given the time at which it was due, in ns of CLOCK_MONOTONIC."""
+    """One request that waits.  `on_fire` is given the time at which it was due, in ns of CLOCK_MONOTONIC."""
 
-    def __init__(self, when: Dict[str, Any], begin: Callable[[int], None], missed: Callable[[str], None]) -> None:
-        self.lines: List[List[str]] = when["lines"]
-        self.left: int = when["nth"]
+    def __init__(self, when: dict[str, Any], on_fire: Callable[[int], None], on_miss: Callable[[str], None]) -> None:
+        self.lines: list[list[str]] = when["lines"]
+        self.remaining: int = when["nth"]
         self.after_s: float = when["after_ms"] / 1000
-        self.begin = begin
-        self.missed = missed
-        self.tail = FileStream("", when["path"], _end(when["path"]))
+        self.on_fire = on_fire
+        self.on_miss = on_miss
+        self.tail = FileStream("", when["path"], _end_offset(when["path"]))
         self._next = 0
 
-    def came(self) -> Optional[int]:
+    def fired_at(self) -> int | None:
         """When the event was written, if it is in the file now.  Raises OSError."""
         while True:
             push = self.tail.read()
@@ -56,8 +56,8 @@ class Trigger:
             for line in push["lines"]:
                 if isinstance(line, str) and all(text in line for text in self.lines[self._next]):
                     self._next = (self._next + 1) % len(self.lines)
-                    self.left -= self._next == 0
-                    if not self.left:
+                    self.remaining -= self._next == 0
+                    if not self.remaining:
                         return time.monotonic_ns() - max(0, time.time_ns() - os.stat(self.tail.path).st_mtime_ns)
 
 
@@ -66,24 +66,24 @@ class Triggers:
 
     def __init__(self, later: Later) -> None:
         self._later = later
-        self._armed: Dict[str, Trigger] = {}
-        self._due: Dict[str, Trigger] = {}
+        self._armed: dict[str, Trigger] = {}
+        self._due: dict[str, Trigger] = {}
         """Those whose event came, for as long as `after_ms`."""
         self._inotify = Inotify()
         self.fd = self._inotify.fd
-        """Readable when a file has changed; -1 where the kernel does not say."""
-        self._watches: Set[int] = set()
+        """Readable when a file has changed; -1 without inotify."""
+        self._watches: set[int] = set()
 
     @property
-    def faults(self) -> List[str]:
+    def faults(self) -> list[str]:
         return sorted([*self._armed, *self._due])
 
-    def arm(self, fault_id: str, when: object, begin: Callable[[int], None], missed: Callable[[str], None]) -> None:
+    def arm(self, fault_id: str, when: object, on_fire: Callable[[int], None], on_miss: Callable[[str], None]) -> None:
         """Call one of the two, once.  Raises Refused."""
-        checked = _checked(when)
+        checked = _validate(when)
         if fault_id in self._armed or fault_id in self._due:
             raise Refused("%s waits for an event already" % fault_id)
-        trigger = self._armed[fault_id] = Trigger(checked, begin, missed)
+        trigger = self._armed[fault_id] = Trigger(checked, on_fire, on_miss)
         if self.fd >= 0:
             self._watches.add(self._inotify.watch(trigger.tail.path, MODIFIED))
         self._later(checked["within_s"], lambda: self._expire(fault_id, trigger, checked["within_s"]))
@@ -92,13 +92,13 @@ class Triggers:
         """`fd` is readable."""
         for _ in self._inotify.changed():
             pass
-        self.look()
+        self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Begin what is due."""
         for fault_id, trigger in list(self._armed.items()):
             try:
-                written = trigger.came()
+                written = trigger.fired_at()
             except OSError as error:
                 self.disarm(fault_id, "its events cannot be read: %s" % error)
                 continue
@@ -117,38 +117,38 @@ class Triggers:
     def _begin(self, fault_id: str, trigger: Trigger, due: int) -> None:
         if self._due.get(fault_id) is trigger:
             del self._due[fault_id]
-            trigger.begin(due)
+            trigger.on_fire(due)
 
     def _expire(self, fault_id: str, trigger: Trigger, within_s: float) -> None:
         if self._armed.get(fault_id) is trigger:
-            self.look()
+            self.poll()
         if self._armed.get(fault_id) is trigger:
             self.disarm(fault_id, "the event did not come within %g s" % within_s)
 
-    def disarm(self, fault_id: str, why: str) -> bool:
-        """Whether it waited: it does nothing then."""
+    def disarm(self, fault_id: str, reason: str) -> bool:
+        """Cancel the fault's trigger.  Returns whether there was one."""
         trigger = self._armed.pop(fault_id, None) or self._due.pop(fault_id, None)
         if trigger is not None:
-            trigger.missed(why)
+            trigger.on_miss(reason)
         return trigger is not None
 
-    def disarm_all(self, why: str) -> None:
+    def disarm_all(self, reason: str) -> None:
         for fault_id in self.faults:
-            self.disarm(fault_id, why)
+            self.disarm(fault_id, reason)
 
 
-def _end(path: str) -> int:
+def _end_offset(path: str) -> int:
     """The end of the file's last whole line; a server that starts again may remove a line that is cut."""
     try:
         with open(path, "rb") as file:
             size = file.seek(0, os.SEEK_END)
-            begin = file.seek(max(0, size - LINE_MAX_BYTES))
-            return begin + file.read(LINE_MAX_BYTES).rfind(b"\n") + 1
+            start = file.seek(max(0, size - LINE_MAX_BYTES))
+            return start + file.read(LINE_MAX_BYTES).rfind(b"\n") + 1
     except FileNotFoundError:
         return 0  # its server was never started
 
 
-def _checked(when: object) -> Dict[str, Any]:
+def _validate(when: object) -> dict[str, Any]:
     """The request's `when`.  Raises Refused, naming the field."""
     if not isinstance(when, dict):
         raise Refused("when: has to be an object")

@@ -5,17 +5,16 @@ made what is used of it, and has space again when its size is the old one: no by
 
 The rules:
 
-1.  A fault counts when the file system says that nothing is free.
-2.  It is unmounted when the injector ends, or by the guardian.  What is still open there lives on until it is closed.
+1.  A fault counts when the file system reports that nothing is free.
+2.  It is unmounted when the injector ends, or by the watchdog.  What is still open there lives on until it is closed.
 """
 
 from __future__ import annotations
 
 import os
 import subprocess
-from typing import Optional
 
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 
 SIZE_BYTES = 1 << 30
@@ -33,27 +32,27 @@ class Volume:
     def mount(self) -> None:
         """Raises Refused."""
         os.makedirs(self.path, exist_ok=True)
-        above = os.stat(os.path.dirname(self.path))
-        options = "size=%d,mode=755,uid=%d,gid=%d" % (SIZE_BYTES, above.st_uid, above.st_gid)
+        parent = os.stat(os.path.dirname(self.path))
+        options = "size=%d,mode=755,uid=%d,gid=%d" % (SIZE_BYTES, parent.st_uid, parent.st_gid)
         run("mount", "-t", "tmpfs", "-o", options, "onethrone", self.path)
         if not os.path.ismount(self.path):
             raise Refused("%s is not a file system of its own after it was mounted" % self.path)
 
     def free_bytes(self) -> int:
-        found = os.statvfs(self.path)
-        return found.f_bavail * found.f_frsize
+        stats = os.statvfs(self.path)
+        return stats.f_bavail * stats.f_frsize
 
     def fill(self) -> int:
         """Leave no space; returns what is free.  Raises Refused, also when the server has just written."""
-        found = os.statvfs(self.path)
-        self._resize((found.f_blocks - found.f_bfree) * found.f_frsize)
+        stats = os.statvfs(self.path)
+        self._resize((stats.f_blocks - stats.f_bfree) * stats.f_frsize)
         free = self.free_bytes()
         if free:
             raise Refused("%d bytes are still free in %s" % (free, self.path))
         return free
 
     def empty(self) -> int:
-        """Give the space back; returns what is free.  Raises Refused."""
+        """Restore the space; returns what is free.  Raises Refused."""
         self._resize(SIZE_BYTES)
         free = self.free_bytes()
         if not free:
@@ -73,21 +72,21 @@ def unmount(path: str) -> None:
             return
 
 
-def run(*command: str, deadline_s: Optional[float] = None) -> str:
-    """The output of a command.  Raises Refused with what it said if it fails."""
+def run(*command: str, deadline_s: float | None = None) -> str:
+    """The output of a command.  Raises Refused with its output if it fails."""
     environment = dict(os.environ, PATH=os.environ.get("PATH", "") + ":/usr/sbin:/sbin", LC_ALL="C")
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=deadline_s or PACE.blocking(DEADLINE_S),
+            timeout=deadline_s or DEADLINES.blocking(DEADLINE_S),
             check=False,
             env=environment,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Refused("%s cannot be run: %s" % (command[0], error)) from None
-    output = done.stdout.decode("utf-8", "replace").strip()
-    if done.returncode != 0:
+    output = result.stdout.decode("utf-8", "replace").strip()
+    if result.returncode != 0:
         raise Refused(output or "%s failed" % command[0])
     return output

@@ -7,8 +7,8 @@ Each fault adds to it: a jump once, a drift more and more.
 The rules:
 
 1.  To put the clock right is to make its lead the right one again.  The time that passed meanwhile is in it, however
-    late that is done, and however often: by the injector, its guardian, or `onethrone heal`.
-2.  Only the wall clock is set.  The rate of the kernel's clocks is not touched, for the harness reckons by
+    late that is done, and however often: by the injector, its watchdog, or `onethrone heal`.
+2.  Only the wall clock is set.  The rate of the kernel's clocks is not touched, for the harness measures with
     CLOCK_MONOTONIC.  So a drift is a row of small steps.
 3.  What was set counts when the lead shows it.
 4.  After a boot nothing is put right: the kernel has the time from its hardware, which no fault touches.
@@ -19,18 +19,18 @@ Example: right is a lead of 5,000 s.  A jump of an hour makes it 8,600 s.  Ten m
 from __future__ import annotations
 
 import time
-from typing import Any, Dict, NamedTuple, Optional
+from typing import Any, NamedTuple
 
 from onethrone.nemesis.injector.capabilities import boot_id
-from onethrone.nemesis.injector.deadlines import PACE
+from onethrone.nemesis.injector.deadlines import DEADLINES
 from onethrone.nemesis.injector.errors import Refused
 
-EXACT_NS = 1_000_000
+TOLERANCE_NS = 1_000_000
 """How far the clock may be from where it was set."""
 SETTING_NS = 500_000_000
-"""Maximum time to try: on a busy host a lot may pass between the look at one clock and the setting of the other."""
-GOOD_NS = 20_000
-"""Between two looks at CLOCK_BOOTTIME, the wall clock is read; longer than this, it is tried again."""
+"""Maximum time to try: on a busy host a lot may pass between reading one clock and setting the other."""
+READING_ERROR_NS = 20_000
+"""The wall clock is read between two readings of CLOCK_BOOTTIME.  If those are further apart than this, retry."""
 TRIES = 5
 OFFSET_MAX_MS = 86_400_000
 RATE_MIN, RATE_MAX = 0.5, 2.0
@@ -51,28 +51,28 @@ def since_boot() -> int:
 
 def lead() -> int:
     """How far the wall clock is ahead of CLOCK_BOOTTIME."""
-    looks = []
+    readings = []
     for _ in range(TRIES):
         before, wall, after = since_boot(), read_clock(), since_boot()
-        looks.append((after - before, wall - (before + after) // 2))
-        if after - before <= GOOD_NS:
+        readings.append((after - before, wall - (before + after) // 2))
+        if after - before <= READING_ERROR_NS:
             break
-    return min(looks)[1]
+    return min(readings)[1]
 
 
-def put(wanted: int) -> int:
+def set_lead(target: int) -> int:
     """Set the wall clock so that it has this lead; returns the lead that it then has.  Raises Refused."""
-    until = since_boot() + PACE.stretched(SETTING_NS)
+    until = since_boot() + DEADLINES.scaled(SETTING_NS)
     while True:
         try:
-            set_clock(since_boot() + wanted)
+            set_clock(since_boot() + target)
         except OSError as error:
             raise Refused("the host's clock cannot be set: %s" % error.strerror) from None
-        found = lead()
-        if abs(found - wanted) <= EXACT_NS:
-            return found
+        actual = lead()
+        if abs(actual - target) <= TOLERANCE_NS:
+            return actual
         if since_boot() > until:
-            raise Refused("the host's clock was set, and is %.3f ms off" % ((found - wanted) / 1e6))
+            raise Refused("the host's clock was set, and is %.3f ms off" % ((actual - target) / 1e6))
 
 
 class Shift(NamedTuple):
@@ -86,7 +86,7 @@ class Shift(NamedTuple):
         return self.offset + round((now - self.since) * (self.rate - 1))
 
 
-def shift_of(request: Dict[str, Any]) -> Shift:
+def shift_of(request: dict[str, Any]) -> Shift:
     """The shift that is asked for, from now on.  Raises Refused."""
     bounds = {"jump": ("offset_ms", -OFFSET_MAX_MS, OFFSET_MAX_MS), "drift": ("rate", RATE_MIN, RATE_MAX)}
     change = request.get("change")
@@ -103,43 +103,43 @@ class ShiftedClock:
     """The wall clock of this host, and the faults that shift it."""
 
     def __init__(self) -> None:
-        self.right: Optional[int] = None
+        self.true_lead: int | None = None
         """The right lead; None while the clock is right."""
-        self.faults: Dict[str, Shift] = {}
+        self.faults: dict[str, Shift] = {}
 
-    def hold(self, fault_id: str, shift: Shift) -> None:
-        """From the next `put` on, the clock is shifted by this, too."""
-        if self.right is None:
-            self.right = lead()
+    def add(self, fault_id: str, shift: Shift) -> None:
+        """From the next `apply` on, the clock is shifted by this, too."""
+        if self.true_lead is None:
+            self.true_lead = lead()
         self.faults[fault_id] = shift
 
-    def put(self) -> Dict[str, float]:
+    def apply(self) -> dict[str, float]:
         """Set the clock to where the faults want it.
 
         Returns how far ahead of the right time it was before, and is now.  Raises Refused.
         """
-        if self.right is None:
+        if self.true_lead is None:
             return {}
         before, now = lead(), since_boot()
-        after = put(self.right + sum(shift.at(now) for shift in self.faults.values()))
-        evidence = {"ahead_before_ms": _ms(before - self.right), "ahead_ms": _ms(after - self.right)}
+        after = set_lead(self.true_lead + sum(shift.at(now) for shift in self.faults.values()))
+        evidence = {"ahead_before_ms": _ms(before - self.true_lead), "ahead_ms": _ms(after - self.true_lead)}
         if not self.faults:
-            self.right = None
+            self.true_lead = None
         return evidence
 
-    def to_guardian(self) -> Optional[Dict[str, Any]]:
-        return None if self.right is None else {"boot": boot_id(), "lead": self.right}
+    def watchdog_state(self) -> dict[str, Any] | None:
+        return None if self.true_lead is None else {"boot": boot_id(), "lead": self.true_lead}
 
 
 def _ms(ns: int) -> float:
     return round(ns / 1e6, 3)
 
 
-def heal(state: Optional[Dict[str, Any]]) -> str:
-    """For the guardian, and after it: put the clock right.  Returns why that failed."""
+def heal(state: dict[str, Any] | None) -> str:
+    """For the watchdog, and after it: put the clock right.  Returns why that failed."""
     try:
         if state and state["boot"] == boot_id():
-            put(state["lead"])
+            set_lead(state["lead"])
     except (Refused, OSError) as error:
         return str(error)
     return ""

@@ -1,25 +1,25 @@
-"""What a kind of fault is: the seam between what goes wrong and everybody who has to know about it.
+"""What a kind of fault is: the seam between a fault and all code that has to know about it.
 
 The model.  A `Fault` is data: a line of a schedule.  A `Kind` answers every question that depends on the kind:
 
-    check, params      which parameters it takes, and within which bounds
-    needs              the capability that each host must have
-    effects            what it takes from whom, as plain data, for the history
-    orders             the requests to the injectors of the hosts
-    parts              the faults that it consists of, if it is more than one
-    deposing, others, for_good, long, restarting, draw, outlasts      how a storm draws it
-    simplicity         how early the shrinker prefers it
-    look, tell         how reports draw it, and what they say
+    params, check_params    which parameters it takes, and within which bounds
+    needs                   the capability that each host must have
+    effects                 what it takes from which servers, as plain data for the history
+    requests                what the injectors of the hosts have to do
+    parts                   the faults that it consists of, if it is more than one
+    deposing, others, permanent, long, restarting, draw, outlasts       how a storm draws it
+    simplicity              how much the shrinker prefers it
+    style, describe         how reports draw and describe it
 
 Most kinds derive from `OnServers` or `OnLinks` and only set attributes.  The rules:
 
 1.  A kind holds no state, and does no I/O.
-2.  Nothing outside a kind's file compares kinds by name.  What carries a kind out is registered under its name: in
-    the simulator in `harness.simulator.fault_models`; on a host, by the request (`do`) that `orders` makes.
-3.  `effects` uses the words of the history (`docs/history.md`); `checker` owns what they mean.
-4.  `draw` makes the same calls of its `rng` on every call.  `nemesis.storm` says why.
+2.  No code outside a kind's file compares kinds by name.  The simulator registers a fault model under the kind's name.
+    On a host, the request (`do`) selects an action of `nemesis.injector.actions`.
+3.  `effects` uses the terms of the history (`docs/history.md`); `checker` defines what they mean.
+4.  `draw` makes the same calls of its `rng` for every variant.  `nemesis.storm` says why.
 
-Example: `nemesis/kinds/loss.py` is a whole kind.
+Example: `nemesis/kinds/loss.py` is a complete kind.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ from onethrone.nemesis.formatting import describe_links, join_names
 
 Params = dict[str, Any]
 Request = dict[str, Any]
-"""One request to one injector, as `nemesis.injector.operations` documents it; or, with `"by": POWER_COMMAND`, to
-whoever has power over the whole host."""
+"""One request to one host's injector, as `nemesis.injector.operations` documents it.  With `"by": POWER_COMMAND` it
+goes to the power command instead."""
 
 POWER_COMMAND = "power-command"
 
@@ -47,18 +47,27 @@ LEAST_SIMPLE = 11
 
 
 class FaultError(ValueError):
-    """A fault that makes no sense.  `field` is the field of `Fault` that is wrong."""
+    """A fault is invalid.
 
-    def __init__(self, field: str, what: str) -> None:
+    Args:
+        field: The wrong field of `Fault`, such as "params.percent".
+        message: What is wrong with it.
+    """
+
+    def __init__(self, field: str, message: str) -> None:
         self.field = field
-        super().__init__(what)
+        super().__init__(message)
 
 
 class When(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The event that a fault waits for, from its `at_s` on.
+    """The event that a fault waits for, from its `at_s` on (`docs/triggers.md`).
 
-    `server` says whose event: a word of `nemesis.targets`, as it is at `at_s`; "" is any server.  `nth` counts the
-    events of one server.  The event has to come within `within_s`, and the fault starts `after_ms` after it.
+    Attributes:
+        event: An event of the system under test, such as "elected".
+        server: Whose event: a target of `nemesis.targets`, resolved at `at_s`.  Empty means any server.
+        nth: How many times one server has to report the event.
+        after_ms: Milliseconds from the event to the start of the fault.
+        within_s: Seconds from `at_s` in which the event has to occur.
     """
 
     event: str
@@ -69,9 +78,17 @@ class When(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_default
 
 
 class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One line of a schedule.  `at_s` is in seconds since the schedule's beginning.
+    """One line of a schedule.
 
-    With `when`, the fault waits for an event from `at_s` on, and `for_s` begins when it starts.
+    Attributes:
+        id: Unique in its schedule: up to 64 letters, digits and underscores.
+        kind: A key of `nemesis.faults.KINDS`.
+        at_s: When it starts, or starts to wait for `when`, in seconds since the start of the schedule.
+        for_s: How many seconds it lasts.  None is permanent: it lasts until full recovery begins.
+        targets: Which servers it hits: a key of `nemesis.targets.TARGETS`.
+        shape: Which links it hits: a key of `nemesis.grudges.SHAPES`.  Empty for faults of servers.
+        params: Values for the kind's `params`.
+        when: The event that it waits for, if any.
     """
 
     id: str
@@ -85,12 +102,20 @@ class Fault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
     @property
     def latest_s(self) -> float:
-        """When it starts, at the latest."""
+        """The latest time at which it starts, in seconds since the start of the schedule."""
         return self.at_s if self.when is None else self.at_s + self.when.within_s + self.when.after_ms / 1000
 
 
 class Param(NamedTuple):
-    """A parameter of a kind: what it is, and its bounds or its choices.  Its name carries the unit."""
+    """A parameter of a kind.  Its name, the key in `Kind.params`, ends with the unit.
+
+    Attributes:
+        doc: What it means, for the catalog and for errors.
+        low: The lowest value of a number, inclusive.
+        high: The highest value of a number, inclusive.
+        choices: The allowed values, if it is a string and not a number.
+        optional: Whether a fault may leave it out.
+    """
 
     doc: str
     low: float = 0.0
@@ -100,11 +125,17 @@ class Param(NamedTuple):
 
 
 class FaultTemplate(NamedTuple):
-    """A fault as a storm deals it, without its times.
+    """A fault without its times, from which a storm draws faults.
 
-    `low` and `high` bound its length, as shares of the time that its bout has for faults.  `variant` is for kinds that
-    draw more than one thing (a clock jumps or freezes).  `place` orders the cards of different kinds where a seed's
-    draw depends on the order; at the same place the order of the registry decides.
+    Attributes:
+        kind: The name of the kind.
+        targets: As in `Fault`.
+        shape: As in `Fault`.
+        low: Its shortest duration, as a fraction of the time that a burst has for faults.
+        high: Its longest duration, likewise.
+        variant: Passed to `Kind.draw`, for kinds that have several forms (a clock jumps or freezes).
+        rank: Orders the templates of different kinds where a seed's draw depends on the order.  The order of the
+            registry breaks ties.
     """
 
     kind: str
@@ -123,27 +154,26 @@ class Kind:
     doc: ClassVar[str]
     """One sentence: what goes wrong."""
     needs: ClassVar[str] = ""
-    """The capability that each host must have (`nemesis.injector.capabilities`), or the system ("step-down"); "" is
-    none."""
+    """The capability that each host (`nemesis.injector.capabilities`) or the system ("step-down") needs, if any."""
     shaped: ClassVar[bool] = False
     """Whether it acts on links, and so takes a shape (`nemesis.grudges`)."""
     params: ClassVar[Mapping[str, Param]] = {}
     effect: ClassVar[str]
-    """The history's word for what it takes: down, paused, drops, degraded, clock or disk; "-" is nothing."""
+    """Its effect in the history: down, paused, drops, degraded, clock or disk; "-" is none."""
 
     deposing: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Cards that surely depose the leader if they last longer than the ensemble takes to notice."""
+    """Templates that always depose the leader if they last longer than the ensemble takes to notice."""
     others: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """All other cards."""
+    """All other templates for bursts."""
     permanent: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Cards that break a server until the end, and separate it cleanly from the majority that is left."""
+    """Templates that break a server until full recovery, and separate it cleanly from the remaining majority."""
     long: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Cards that a storm deals once for 20 to 60 s, with nothing beside them, where a run has the time."""
+    """Templates for one fault of 20 to 60 s with no other beside it, in runs that have the time."""
     restarting: ClassVar[tuple[FaultTemplate, ...]] = ()
-    """Cards during which the ensemble starts again, elects and writes.  A storm deals one of them, with nothing beside
-    it, against systems that say how long that takes."""
+    """Templates during which the ensemble restarts, elects and writes.  A storm draws one of them, with no other fault
+    beside it, against systems that declare how long that takes."""
     outlasts: ClassVar[bool] = False
-    """Whether one server may suffer it for several bouts."""
+    """Whether it may stay in force on one server for several bursts."""
 
     by_default: ClassVar[bool] = True
     """Whether a storm draws it when no kinds are asked for."""
@@ -152,10 +182,10 @@ class Kind:
     """Whether seeds draw it only if it is asked for by name, also in the simulator, which draws other rare kinds."""
 
     conflicts: ClassVar[Mapping[str, str]] = {}
-    """Kinds that cannot be in one run on hosts with this one, and why."""
+    """The kinds that cannot be in one run on hosts with this one, each with the reason."""
 
     whole_host: ClassVar[bool] = False
-    """Whether somebody outside of the host carries it out, such as its hypervisor, and not the host's injector."""
+    """Whether the power command applies it, from outside the host, instead of the host's injector."""
 
     simplicity: ClassVar[int] = LEAST_SIMPLE
     """The shrinker's order of kinds: 0 is the simplest."""
@@ -164,21 +194,48 @@ class Kind:
     """How reports draw it: cut, down, paused, clock, poor or other."""
 
     def check_params(self, fault: Fault) -> None:
-        """Rules beyond the bounds of each parameter, which hold by now.  Raises FaultError."""
+        """Check rules beyond the bounds of single parameters.
+
+        Args:
+            fault: A fault of this kind, whose parameters are all within their bounds.
+
+        Raises:
+            FaultError: The fault is invalid.
+        """
 
     def parts(self, fault: Fault, servers: int) -> Sequence[Fault]:
-        """What such a fault consists of in an ensemble of so many servers: itself, or several that follow each other.
+        """Split a fault into the faults that are resolved, applied and judged separately.
 
-        Each part is resolved, carried out and judged by itself.  One of them has the fault's own id.
+        Args:
+            fault: A fault of this kind.
+            servers: The number of servers in the ensemble.
+
+        Returns:
+            The fault itself, or several with ids of their own.  Exactly one has the id of `fault`.
         """
         return (fault,)
 
     def effects(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Effects:
-        """What a resolved fault on these hosts, or with these links, takes from whom."""
+        """What a resolved fault takes from which servers.  The checker reads nothing else about it.
+
+        Args:
+            hosts: The hosts that it hits.
+            grudge: For each host, the hosts whose packets it drops or degrades.  Empty for faults of servers.
+
+        Returns:
+            Effects as `docs/history.md` defines them, such as `[{"down": ["n1"]}]`.
+        """
         raise NotImplementedError
 
     def history_fields(self, params: Params) -> dict[str, Any]:
-        """Further fields of the history's ops on a fault with these parameters."""
+        """Extra fields for the values of the fault's ops in the history.
+
+        Args:
+            params: The fault's parameters.
+
+        Returns:
+            JSON values by name.
+        """
         return {}
 
     def requests(
@@ -188,19 +245,51 @@ class Kind:
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
     ) -> dict[str, Request]:
-        """One request for each host that has to act.  `addresses` are all IP addresses of each host, as literals."""
+        """Build the requests that start a resolved fault.
+
+        Args:
+            fault: A fault of this kind.
+            hosts: As for `effects`.
+            grudge: As for `effects`.
+            addresses: All IP addresses of each host, as literals.  The first is the one that its server uses.
+
+        Returns:
+            One request for each host that has to act, by its name.
+        """
         raise NotImplementedError
 
     def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
-        """The hosts that `orders` names."""
+        """The hosts that `requests` will name, for the limits to check before any address is known.
+
+        Args:
+            hosts: As for `effects`.
+            grudge: As for `effects`.
+        """
         return hosts
 
     def draw(self, rng: random.Random, variant: str) -> Params:
-        """Parameters for a card of this kind."""
+        """Draw the parameters of a fault.
+
+        Args:
+            rng: The storm's generator.  Make the same calls of it for every variant (rule 4).
+            variant: The `variant` of a template, which may be of another kind.
+
+        Returns:
+            Values for `params`.
+        """
         return {}
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        """A clause for a narrative, from the history's op: the fault begins, or is over."""
+        """Describe the start or the end of a fault for a report.
+
+        Args:
+            begins: True for its start, False for its end.
+            hosts: The hosts that it hits.
+            value: The value of its op in the history.
+
+        Returns:
+            A clause without a capital or a period, such as "n1 is killed".
+        """
         raise NotImplementedError
 
 
@@ -243,14 +332,21 @@ class OnLinks(Kind):
         return [{self.effect: grudge}]
 
     def acting(self, hosts: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> Sequence[str]:
-        return list(_turned(grudge)) if self.at_sender else hosts
+        return list(_reversed(grudge)) if self.at_sender else hosts
 
     def link(self, params: Params) -> dict[str, Any]:
-        """What the injector does to the packets of a link."""
+        """What the injector does to the packets of each link.
+
+        Args:
+            params: The fault's parameters.
+
+        Returns:
+            A value for `links` in a `net` request (`nemesis.injector.operations`), such as `{"drop": True}`.
+        """
         raise NotImplementedError
 
-    def more(self, params: Params) -> Request:
-        """Further fields of the request."""
+    def extra_fields(self, params: Params) -> Request:
+        """Extra fields of the `net` request, given the fault's parameters."""
         return {}
 
     def requests(
@@ -260,25 +356,25 @@ class OnLinks(Kind):
         grudge: Mapping[str, Sequence[str]],
         addresses: Mapping[str, Sequence[str]],
     ) -> dict[str, Request]:
-        link, more = self.link(fault.params), self.more(fault.params)
+        link, extra = self.link(fault.params), self.extra_fields(fault.params)
         return {
             host: {
                 "do": "net",
                 "fault": fault.id,
                 "links": {address: link for other in others for address in addresses[other]},
                 **({"routed": [addresses[other][0] for other in others]} if self.at_sender else {}),
-                **more,
+                **extra,
             }
-            for host, others in (_turned(grudge) if self.at_sender else grudge).items()
+            for host, others in (_reversed(grudge) if self.at_sender else grudge).items()
         }
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         links = describe_links(value.get("grudge") or {})
-        return f"{links} disturbed ({self.name})" if begins else f"{links} calm again"
+        return f"{links} disturbed ({self.name})" if begins else f"{links} back to normal"
 
 
 class AtSender(OnLinks):
-    """A kind that a queue of the sender's kernel carries out, under the kind's own name."""
+    """A kind that a queue in the sender's kernel applies.  The queue has the kind's name."""
 
     at_sender = True
 
@@ -286,16 +382,22 @@ class AtSender(OnLinks):
         return {self.name: params}
 
 
-def _turned(grudge: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
-    turned: dict[str, list[str]] = {}
+def _reversed(grudge: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
+    by_sender: dict[str, list[str]] = {}
     for host, others in grudge.items():
         for other in others:
-            turned.setdefault(other, []).append(host)
-    return turned
+            by_sender.setdefault(other, []).append(host)
+    return by_sender
 
 
 def log_uniform(rng: random.Random, low: float, high: float) -> int:
-    """A number between the two, on a logarithmic scale: for parameters of which a factor is what matters."""
+    """Draw a whole number on a logarithmic scale, for parameters whose order of magnitude is what matters.
+
+    Args:
+        rng: The generator; it is called once.
+        low: The lower bound, above 0.
+        high: The upper bound.
+    """
     return round(math.exp(rng.uniform(math.log(low), math.log(high))))
 
 

@@ -14,7 +14,7 @@ JUMP, SKEW, STROBE, FREEZE = "jump", "skew", "strobe", "freeze"
 _PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE: ""}
 
 
-class BentClock(OnServers):
+class ServerClockFault(OnServers):
     name = "clock"
     doc = (
         "The server's own clock, wall and monotonic, jumps ahead, runs at another rate, strobes (stands still and "
@@ -67,5 +67,5 @@ class BentClock(OnServers):
         many = len(hosts) > 1
         clock = f"{join_names(hosts)}'s clock{'s' if many else ''}"
         if begins:
-            return f"{clock} {'are' if many else 'is'} bent ({value.get('change', self.name)})"
-        return f"{clock} {'run' if many else 'runs'} on"
+            return f"{clock} {'are' if many else 'is'} skewed ({value.get('change', self.name)})"
+        return f"{clock} {'run' if many else 'runs'} normally again"

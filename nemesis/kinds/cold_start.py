@@ -51,7 +51,7 @@ class ColdStart(OnServers):
         if start == TOGETHER:
             return (fault,)
 
-        def held(number: int, targets: str, since: float, until: float) -> Fault:
+        def part(number: int, targets: str, since: float, until: float) -> Fault:
             return msgspec.structs.replace(
                 fault,
                 id=f"{fault.id}_{number}" if number else fault.id,
@@ -61,11 +61,11 @@ class ColdStart(OnServers):
             )
 
         if start == STALE_VOTER:
-            late, killed = held(2, "follower", 0, RETURNS), held(3, "leader", KILLED, 1)
-            return [late, killed, held(0, fault.targets, DOWN, UP_SOON)]
-        late = held(2, "follower", 0, 1)
-        followers = [held(3, "followers", DOWN, (1 + UP) / 2)] if start == IN_TURN else []
-        return [late, *followers, held(0, fault.targets, DOWN, UP)]  # the followers are chosen while there is a leader
+            late, killed = part(2, "follower", 0, RETURNS), part(3, "leader", KILLED, 1)
+            return [late, killed, part(0, fault.targets, DOWN, UP_SOON)]
+        late = part(2, "follower", 0, 1)
+        followers = [part(3, "followers", DOWN, (1 + UP) / 2)] if start == IN_TURN else []
+        return [late, *followers, part(0, fault.targets, DOWN, UP)]  # the followers are chosen while there is a leader
 
     def draw(self, rng: random.Random, variant: str) -> Params:
         return {"start": variant, "how": rng.choice(("kill", "stop"))}

@@ -37,5 +37,5 @@ class DiskSlow(OnServers):
     stop_verbs = ("has a fast disk again", "have fast disks again")
 
     def draw(self, rng: random.Random, variant: str) -> Params:
-        """Draws nothing of `rng`: seeds from before there was this kind draw the same schedules."""
+        """Does not use `rng`, so that seeds draw the same schedules as before this kind existed."""
         return _DRAWN.get(variant, {})

@@ -13,7 +13,7 @@ class Flap(OnLinks):
     doc = "A partition that comes and goes on the host's own timer; a checker trusts its links in neither state."
     params = {
         "cut_ms": Param("how long the links are cut each time", 10, 60_000),
-        "whole_ms": Param("how long they are whole in between", 10, 60_000),
+        "whole_ms": Param("how long they work in between", 10, 60_000),
     }
     others = (
         FaultTemplate(name, "leader", "link"),
@@ -26,7 +26,7 @@ class Flap(OnLinks):
     def link(self, params: Params) -> dict[str, Any]:
         return {"drop": True}
 
-    def more(self, params: Params) -> Request:
+    def extra_fields(self, params: Params) -> Request:
         return {"flap": dict(params)}
 
     def draw(self, rng: random.Random, variant: str) -> Params:

@@ -1,4 +1,4 @@
-"""Hosts that stand still, with all that runs on them."""
+"""Hosts that are frozen, with all that runs on them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from onethrone.nemesis.kinds.base import POWER_COMMAND, FaultTemplate, OnServers
 
 class Freeze(OnServers):
     name = "freeze"
-    doc = "The whole host stands still, as a virtual machine that is moved; it continues at the end, without the time."
+    doc = "The whole host is suspended, like a virtual machine that migrates. It resumes at the end, and has lost the time."
     needs = "freeze"
     effect = "paused"
     deposing = (FaultTemplate(name, "leader"),)
@@ -17,5 +17,5 @@ class Freeze(OnServers):
     whole_host = True
     style = "paused"
     request = {"do": "freeze", "by": POWER_COMMAND}
-    start_verbs = ("stands still with its host", "stand still with their hosts")
-    stop_verbs = ("goes on", "go on")
+    start_verbs = ("is frozen with its host", "are frozen with their hosts")
+    stop_verbs = ("resumes", "resume")

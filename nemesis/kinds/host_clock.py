@@ -19,7 +19,7 @@ _DRAWN: dict[str, Params] = {
 }
 
 
-class HostClockShifted(OnServers):
+class HostClockFault(OnServers):
     name = "host-clock"
     doc = (
         "The host's own wall clock jumps, ahead or back, or drifts, for all that runs there; its monotonic clock stays "
@@ -41,10 +41,10 @@ class HostClockShifted(OnServers):
     )
     by_default = False
     on_request = True
-    conflicts = {"clock": "a server's clock is bent against that of its host, which has to be right"}
+    conflicts = {"clock": "a server's clock is skewed against that of its host, which has to be right"}
     style = "clock"
     request = {"do": "host-clock"}
-    start_verbs = ("has a host whose time is wrong", "have hosts whose time is wrong")
+    start_verbs = ("has a wrong host clock", "have wrong host clocks")
     stop_verbs = ("has the right time again", "have the right time again")
 
     def check_params(self, fault: Fault) -> None:
@@ -56,5 +56,5 @@ class HostClockShifted(OnServers):
         return {"runs_ordinarily": params["change"] == JUMP}
 
     def draw(self, rng: random.Random, variant: str) -> Params:
-        """Draws nothing of `rng`: seeds from before there was this kind draw the same schedules."""
+        """Does not use `rng`, so that seeds draw the same schedules as before this kind existed."""
         return _DRAWN.get(variant, {})

@@ -43,4 +43,4 @@ class Partition(OnLinks):
         return {"drop": True}
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
-        return f"{describe_links(value.get('grudge') or {})} {'cut' if begins else 'whole again'}"
+        return f"{describe_links(value.get('grudge') or {})} {'cut' if begins else 'restored'}"

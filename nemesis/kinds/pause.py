@@ -1,4 +1,4 @@
-"""Servers that stand still."""
+"""Servers that are paused."""
 
 from __future__ import annotations
 
@@ -26,4 +26,4 @@ class Pause(OnServers):
     style = "paused"
     request = {"do": "pause"}
     start_verbs = ("is paused", "are paused")
-    stop_verbs = ("goes on", "go on")
+    stop_verbs = ("resumes", "resume")

@@ -10,7 +10,7 @@ from onethrone.nemesis.kinds.base import Fault, FaultError, FaultTemplate, OnSer
 
 
 class RollingRestart(OnServers):
-    """Its parts are as many restarts as there are servers, each of whom the word means then."""
+    """Its parts are as many restarts as there are servers, and each resolves its target when it starts."""
 
     name = "rolling-restart"
     doc = (

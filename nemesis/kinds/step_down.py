@@ -1,16 +1,16 @@
-"""Leaders that are asked to give up the lead."""
+"""Leaders that are asked to step down."""
 
 from __future__ import annotations
 
 from onethrone.nemesis.kinds.base import FaultTemplate, OnServers
 
 
-class LeaderStepsDown(OnServers):
+class StepDown(OnServers):
     name = "step-down"
-    doc = "The server is asked to give up the lead; one that does not lead goes on as before."
+    doc = "The server is asked to give up its leadership; one that does not lead is not affected."
     needs = "step-down"
     effect = "-"
     others = (FaultTemplate(name, "leader", low=0.02, high=0.1), FaultTemplate(name, "elected", low=0.02, high=0.1))
-    request = {"do": "ask"}
+    request = {"do": "step-down"}
     start_verbs = ("is asked to step down", "are asked to step down")
     stop_verbs = ("may lead again", "may lead again")

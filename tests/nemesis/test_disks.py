@@ -10,7 +10,7 @@ import pytest
 
 from onethrone.nemesis.injector import inotify, state_files
 from onethrone.nemesis.injector.errors import Refused
-from onethrone.nemesis.injector.state_files import WatchedDisks
+from onethrone.nemesis.injector.state_files import StateFileWatcher
 
 
 class Watched:
@@ -19,7 +19,7 @@ class Watched:
     def __init__(self, place: Path) -> None:
         self.place = place
         self.seen: list[str] = []
-        self.disks = WatchedDisks()
+        self.disks = StateFileWatcher()
         self.disks.watch("server", [f"{glob.escape(str(place))}/*/vote"], self._report)
 
     def _report(self, paths: list[str]) -> None:
@@ -37,8 +37,8 @@ def watched(tmp_path: Path) -> Watched:
 
 def test_a_file_is_reported_when_it_is_found_and_each_time_that_it_was_written_or_replaced(watched: Watched) -> None:
     watched.write("a", "one")
-    watched.disks.look()
-    watched.disks.look()
+    watched.disks.scan()
+    watched.disks.scan()
     watched.write("a", "two")
     watched.disks.changed()
     new = watched.place / "a" / "new"
@@ -51,11 +51,11 @@ def test_a_file_is_reported_when_it_is_found_and_each_time_that_it_was_written_o
 
 def test_a_folder_that_was_removed_and_made_again_is_watched_again(watched: Watched) -> None:
     watched.write("a", "one")
-    watched.disks.look()
+    watched.disks.scan()
     shutil.rmtree(watched.place / "a")
     watched.disks.changed()
     watched.write("a", "two")
-    watched.disks.look()
+    watched.disks.scan()
     watched.write("a", "three")
     watched.disks.changed()
     assert watched.seen == ["a: one", "a: two", "a: three"]
@@ -69,7 +69,7 @@ def test_where_the_kernel_cannot_watch_every_look_reads_every_file(
     assert watched.disks.fd == -1
     for vote in ("one", "two"):
         watched.write("a", vote)
-        watched.disks.look()
+        watched.disks.scan()
     assert watched.seen == ["a: one", "a: two"]
 
 

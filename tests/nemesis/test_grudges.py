@@ -50,9 +50,9 @@ def test_deaf_and_mute_are_one_way_and_each_others_reverse() -> None:
 def test_a_bridge_hears_both_halves_which_do_not_hear_each_other() -> None:
     graph = grudges.bridge(["n1", "n2", "n3", "n4", "n5"], ["n3"], random.Random(0))
     assert "n3" not in grudges.to_dict(graph)
-    without = list(nx.connected_components(grudges.talk(graph).subgraph(["n1", "n2", "n4", "n5"])))
+    without = list(nx.connected_components(grudges.connected_pairs(graph).subgraph(["n1", "n2", "n4", "n5"])))
     assert sorted(len(part) for part in without) == [2, 2]
-    assert nx.is_connected(grudges.talk(graph))
+    assert nx.is_connected(grudges.connected_pairs(graph))
 
 
 @pytest.mark.parametrize("count", range(3, 10))
@@ -67,7 +67,7 @@ def test_in_a_majorities_ring_everyone_hears_a_majority_and_no_two_the_same(coun
 @given(SERVERS, SEEDS)
 def test_halves_differ_by_at_most_one_and_are_cut_both_ways(servers: list[str], seed: int) -> None:
     graph = grudges.halves(servers, [], random.Random(seed))
-    parts = list(nx.connected_components(grudges.talk(graph)))
+    parts = list(nx.connected_components(grudges.connected_pairs(graph)))
     assert sorted(len(part) for part in parts) == sorted([len(servers) // 2, len(servers) - len(servers) // 2])
     side = {server: index for index, part in enumerate(parts) for server in part}
     assert all(drops(graph, a, b) == (side[a] != side[b]) for a in servers for b in servers)
@@ -109,7 +109,7 @@ def test_to_dict_and_from_dict_are_inverse_and_invert_twice_is_nothing(servers: 
 def test_talk_is_hearing_both_ways(servers: list[str], data: st.DataObject) -> None:
     pairs = [(a, b) for a in servers for b in servers if a != b]
     graph = grudges.grudge(servers, data.draw(st.lists(st.sampled_from(pairs))))
-    talk = grudges.talk(graph)
+    talk = grudges.connected_pairs(graph)
     assert all(talk.has_edge(a, b) == (not drops(graph, a, b) and not drops(graph, b, a)) for a, b in pairs)
 
 

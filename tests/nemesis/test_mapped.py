@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.nemesis.injector.disk_deeds import DiskDeed
+from onethrone.nemesis.injector.actions import DiskDeed
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.mapped_disk import MappedDisk, remove
@@ -29,7 +29,7 @@ def test_nothing_is_left_of_a_disk_however_far_its_making_came(tmp_path: Path) -
     disk = MappedDisk(str(tmp_path / "data"))
     with contextlib.suppress(Refused):  # few machines have device-mapper, and root's rights
         disk.mount()
-    remove(disk.place)
+    remove(disk.location)
     assert list(tmp_path.iterdir()) == [tmp_path / "data"]
     assert not (tmp_path / "data").is_mount()
     loops = subprocess.run(["losetup", "--list"], capture_output=True, text=True, check=False).stdout

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from onethrone.nemesis.injector.tcp_retries import LINES_MAX, later
+from onethrone.nemesis.injector.tcp_retries import LINES_MAX, long_backoffs
 
 TCP = """\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
@@ -25,7 +25,7 @@ TCP6 = """\
 def test_connections_to_the_others_that_wait_long_are_named_with_the_port_of_the_service(tmp_path: Path) -> None:
     (tmp_path / "tcp").write_text(TCP)
     (tmp_path / "tcp6").write_text(TCP6)
-    assert later(["10.42.0.2", "10.42.0.3", "fe80::2"], str(tmp_path)) == {
+    assert long_backoffs(["10.42.0.2", "10.42.0.3", "fe80::2"], str(tmp_path)) == {
         "10.42.0.2:3888": 18_400,
         "10.42.0.3:2888": 17_720,
         "[fe80::2]:2888": 17_720,
@@ -33,7 +33,7 @@ def test_connections_to_the_others_that_wait_long_are_named_with_the_port_of_the
 
 
 def test_a_host_without_these_files_or_with_very_many_connections_says_what_it_can(tmp_path: Path) -> None:
-    assert later(["10.42.0.2"], str(tmp_path)) == {}
+    assert long_backoffs(["10.42.0.2"], str(tmp_path)) == {}
     head, _, line, *_ = TCP.splitlines()
     (tmp_path / "tcp").write_text("\n".join([head, *[TCP.splitlines()[1]] * LINES_MAX, line]))
-    assert later(["10.42.0.2"], str(tmp_path)) == {}
+    assert long_backoffs(["10.42.0.2"], str(tmp_path)) == {}

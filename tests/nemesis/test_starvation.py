@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from onethrone.nemesis.injector.starvation import LATE_S, PERIOD_S, RECOVERED_S, Wakes
+from onethrone.nemesis.injector.starvation import LATE_S, PERIOD_S, RECOVERED_S, WakeupTracker
 
 MS = 1_000_000
 IN_TIME = round(PERIOD_S * 1000)
@@ -15,7 +15,7 @@ LATE = IN_TIME + round(LATE_S * 1000)
 class Sleeper:
     def __init__(self) -> None:
         self.now = 1000
-        self.wakes = Wakes(self.now * MS)
+        self.wakes = WakeupTracker(self.now * MS)
         self.events: list[tuple[str, dict[str, Any]]] = []
 
     def sleeps(self, *lengths: int) -> Sleeper:
@@ -69,7 +69,7 @@ def test_a_host_that_is_late_again_and_again_is_starved_once_and_tells_the_longe
 
 def test_a_stall_is_reported_while_it_lasts_and_once() -> None:
     sleeper = Sleeper().sleeps(*for_ms(500))
-    looks = [sleeper.wakes.look((1500 + ms) * MS) for ms in (IN_TIME, LATE, 5000, 6000)]
+    looks = [sleeper.wakes.check((1500 + ms) * MS) for ms in (IN_TIME, LATE, 5000, 6000)]
     assert [look and look[0] for look in looks] == [None, None, "starved", None]
     sleeper.sleeps(9000, *for_ms(1000))
     ((name, fields),) = sleeper.events

@@ -212,13 +212,13 @@ def write(path: Path, text: str) -> None:
 def test_a_new_line_begins_the_fault_and_an_old_one_does_not(timers: Timers, events: Path) -> None:
     triggers, said = Triggers(timers.later), list[str]()
     arm(triggers, events, said)
-    triggers.look()
+    triggers.poll()
     write(events, "b looks\nb ser")
-    triggers.look()
+    triggers.poll()
     assert said == []
     assert triggers.faults == ["f1"]
     write(events, "ves\n")
-    triggers.look()
+    triggers.poll()
     assert said == ["begun"]
     timers.pass_by()
     assert said == ["begun"], "its window ends later, and that is nothing to it"
@@ -237,10 +237,10 @@ def test_an_event_may_be_several_lines_and_have_to_come_several_times(timers: Ti
     arm(triggers, events, said, lines=[["heard", "epoch"], ["serves"]], nth=2)
     for line in ("serves", "heard epoch 1", "heard epoch 1", "serves", "serves", "heard of epoch 2"):
         write(events, line + "\n")
-        triggers.look()
+        triggers.poll()
         assert said == []
     write(events, "serves\n")
-    triggers.look()
+    triggers.poll()
     assert said == ["begun"]
 
 
@@ -249,7 +249,7 @@ def test_a_fault_begins_so_long_after_its_event_and_not_if_it_is_disarmed_before
     arm(triggers, events, said, "f1", after_ms=5000)
     arm(triggers, events, said, "f2", after_ms=5000)
     write(events, "b serves\n")
-    triggers.look()
+    triggers.poll()
     assert said == []
     assert triggers.disarm("f2", "disarmed")
     timers.pass_by()
@@ -279,7 +279,7 @@ def test_the_time_of_the_event_is_when_it_was_written(timers: Timers, events: Pa
     write(events, "b serves\n")
     after = time.monotonic_ns()
     time.sleep(0.05)
-    triggers.look()
+    triggers.poll()
     assert before - 10_000_000 <= due[0] <= after + 1_000_000, "within a tick of the kernel"
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from onethrone.nemesis.injector import capabilities, wall_clock, watchdog
-from onethrone.nemesis.injector.errors import Refused, Unsure
+from onethrone.nemesis.injector.errors import Indeterminate, Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.operations import Operations
 
@@ -74,7 +74,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     monkeypatch.setattr(wall_clock, "set_clock", made.set)
     monkeypatch.setattr(wall_clock, "read_clock", made.read)
     monkeypatch.setattr(wall_clock, "since_boot", made.since_boot)
-    monkeypatch.setattr(capabilities, "own_clock", lambda: "")
+    monkeypatch.setattr(capabilities, "why_clock_is_shared", lambda: "")
     return made
 
 
@@ -127,7 +127,7 @@ def test_whoever_heals_after_the_injector_puts_the_clock_right_once_or_twice(mac
 def test_the_guardian_knows_the_right_time_before_the_clock_is_set(machine: Machine) -> None:
     """The injector may be killed between the two; to undo what was not done does no harm then."""
     machine.refuses = "Operation not permitted"
-    with pytest.raises(Unsure, match="cannot be set: Operation not permitted"):
+    with pytest.raises(Indeterminate, match="cannot be set: Operation not permitted"):
         machine.ask("host-clock", fault="f1", change="jump", offset_ms=HOUR_MS)
     assert machine.told[0]["host_clock"]["lead"] == pytest.approx(1_700_000_000 * SECOND, abs=1e6)
 
@@ -149,7 +149,7 @@ def test_an_undo_that_failed_is_done_when_it_is_asked_for_again(machine: Machine
 
 
 def test_a_clock_that_is_not_the_hosts_own_is_never_set(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(capabilities, "own_clock", lambda: "chronyd would set its clock meanwhile")
+    monkeypatch.setattr(capabilities, "why_clock_is_shared", lambda: "chronyd would set its clock meanwhile")
     with pytest.raises(Refused, match="chronyd"):
         machine.ask("host-clock", fault="f1", change="jump", offset_ms=HOUR_MS)
     assert off_ms(machine) == 0
@@ -162,7 +162,7 @@ def test_a_service_that_sets_the_clock_is_a_reason_to_leave_it_alone(
     service = shutil.copy("/bin/sleep", tmp_path / "systemd-timesyncd")
     with subprocess.Popen([service, "60"]) as running:
         try:
-            assert capabilities.own_clock().startswith("systemd-timesyncd would set its clock")
+            assert capabilities.why_clock_is_shared().startswith("systemd-timesyncd would set its clock")
         finally:
             running.kill()
 

@@ -14,7 +14,7 @@ from onethrone.harness import DeadlinePassed, HostError
 from onethrone.harness.hosts.injector_client import Answer, Injector, Line
 from onethrone.harness.hosts.injectors import Injectors
 from onethrone.harness.hosts.ssh.remote import Remote
-from onethrone.nemesis.injector.daemon import stamp
+from onethrone.nemesis.injector.daemon import timestamps
 from tests.support.deadlines import returns_within
 
 MS = 1_000_000
@@ -36,7 +36,7 @@ def injector() -> tuple[Injector, list[Line], list[int]]:
 
 
 def hear(made: Injector, **message: Any) -> None:
-    made._hear(json.dumps({**stamp(), **message}).encode())
+    made._hear(json.dumps({**timestamps(), **message}).encode())
 
 
 def test_lines_that_come_again_are_not_taken() -> None:
@@ -116,7 +116,7 @@ class Channel:
 
 
 def message(**fields: Any) -> bytes:
-    return json.dumps({**stamp(), **fields}).encode()
+    return json.dumps({**timestamps(), **fields}).encode()
 
 
 @pytest.mark.parametrize(

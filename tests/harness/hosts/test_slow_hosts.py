@@ -18,7 +18,7 @@ from onethrone.harness.hosts.provision.lab import Lab
 from onethrone.harness.hosts.root import SharedFolder
 from onethrone.harness.hosts.ssh.remote import QUICK_S, SLOWNESS_MAX, Remote
 from onethrone.harness.runs.cluster import connected
-from onethrone.nemesis.injector.actions import ASKING_S
+from onethrone.nemesis.injector.actions import STEP_DOWN_S
 from tests.support.deadlines import stopped
 from tests.support.injectors import DIRECTORY, wait_for
 from tests.support.sshd import Sshd
@@ -37,10 +37,10 @@ def test_a_slow_host_has_more_time_for_each_step_and_the_same_lease() -> None:
         with connected(["n1"], lab.ssh_config, "paramiko") as (remotes, _), ThreadPoolExecutor() as pool:
             assert remotes["n1"].slowness == SLOWNESS_MAX
             with Injectors(remotes, DIRECTORY, lease_s=lease_s) as injectors:
-                long = ["sleep", str(ASKING_S + 0.5)]
+                long = ["sleep", str(STEP_DOWN_S + 0.5)]
                 command = pool.submit(SharedFolder(remotes["n1"], "", "/", deadline_s=2).run, " ".join(long))
                 injectors["n1"].request("start", server={"argv": ["sleep", "600"], "step_down": long}).expect()
-                assert injectors.request_all("ask", ASKING_S, fault="f1")["n1"].expect() == {"answer": ""}
+                assert injectors.request_all("ask", STEP_DOWN_S, fault="f1")["n1"].expect() == {"answer": ""}
                 command.result(60)
                 injectors["n1"].close()
                 log = f"cat {DIRECTORY}/injector.log"

@@ -35,7 +35,7 @@ from onethrone.harness.runs.intake import EVENTS
 from onethrone.harness.systems import mixed
 from onethrone.harness.systems.base import Ensemble, HostTime, Node, ProcessStarted, ServerReport, StateReport
 from onethrone.nemesis.faults import When
-from onethrone.nemesis.injector.daemon import stamp
+from onethrone.nemesis.injector.daemon import timestamps
 from onethrone.nemesis.injector.file_streams import LINE_MAX_BYTES, FileStream
 
 HOSTS = ("n1", "n2", "n3")
@@ -64,7 +64,7 @@ class LocalHosts:
             injector = self.injector(host)
             injector._streams[EVENTS] = ("/d/events", 0)
             injector.clock.exchange(*[time.monotonic_ns()] * 4)
-            injector.wall_clock.seen(time.monotonic_ns(), *stamp()["wall"])
+            injector.wall_clock.seen(time.monotonic_ns(), *timestamps()["wall"])
 
     def injector(self, host: str) -> Injector:
         return self.deployment._injectors[host]
@@ -77,7 +77,7 @@ class LocalHosts:
         """Everything that is in the files comes, as the resident would push it."""
         for host, tail in self.tails.items():
             while push := tail.read():
-                self.injector(host)._hear(json.dumps({**push, **stamp()}).encode())
+                self.injector(host)._hear(json.dumps({**push, **timestamps()}).encode())
 
     def end(self) -> Verdict:
         """As a run ends: everything is counted, by the intake, as the resident answers a drain."""
@@ -270,7 +270,7 @@ def test_a_log_line_is_dated_by_the_wall_clock_of_its_time(tmp_path: Path) -> No
     hosts = LocalHosts(tmp_path, "zookeeper")
     injector = hosts.injector("n2")
     first, last = NOW(), NOW() + 10**9
-    (_, high) = stamp()["wall"]
+    (_, high) = timestamps()["wall"]
     injector.clock.exchange(last, last, last, last)
     injector.wall_clock.seen(first, high, high)
     injector.wall_clock.seen(last, high - 3600 * 10**9, high - 3600 * 10**9)
