@@ -196,6 +196,17 @@ def check(fault: Fault) -> None:
         raise FaultError("at_s", f"{fault.at_s:g} is not a time since the beginning, in seconds")
     if fault.for_s is not None and not 0 < fault.for_s < 1e7:
         raise FaultError("for_s", f"{fault.for_s:g} is not a length of time, in seconds (null is permanent)")
+    _check_targets(fault, kind)
+    if fault.when is not None:
+        _check_when(fault.when)
+    elif fault.targets == targets.REPORTER:
+        raise FaultError("targets", f"{targets.REPORTER} needs an event that the fault waits for: when")
+    _check_params(fault, kind)
+    if fault.when is not None and len(kind.parts(fault, 3)) > 1:
+        raise FaultError("when", f"a {fault.kind} is several faults in a row, which cannot wait for one event")
+
+
+def _check_targets(fault: Fault, kind: Kind) -> None:
     if fault.targets and fault.targets not in targets.TARGETS:
         raise FaultError("targets", f"there is no target {fault.targets!r}; there are: {', '.join(targets.TARGETS)}")
     if kind.shaped and fault.shape not in grudges.SHAPES:
@@ -206,13 +217,6 @@ def check(fault: Fault) -> None:
         raise FaultError("shape", f"{fault.kind} takes no shape")
     if not kind.shaped and not fault.targets:
         raise FaultError("targets", f"{fault.kind} needs targets: {', '.join(targets.TARGETS)}")
-    if fault.when is not None:
-        _check_when(fault.when)
-    elif fault.targets == targets.REPORTER:
-        raise FaultError("targets", f"{targets.REPORTER} needs an event that the fault waits for: when")
-    _check_params(fault, kind)
-    if fault.when is not None and len(kind.parts(fault, 3)) > 1:
-        raise FaultError("when", f"a {fault.kind} is several faults in a row, which cannot wait for one event")
 
 
 def _check_when(when: When) -> None:

@@ -134,7 +134,8 @@ def draw(
     if duration_s < MIN_DURATION_S or bursts < 1:
         shortest_s = _shortest_duration_s(burst_s, recovery_s)
         raise TooShort(
-            f"{duration_s:g} s is too short for a storm and two recovery phases of {recovery:g} s; take {shortest_s:g} s or more"
+            f"{duration_s:g} s is too short for a storm and two recovery phases of {recovery:g} s; "
+            f"take {shortest_s:g} s or more"
         )
     requested = kinds or default_kinds()
     usable = [name for name, kind in KINDS.items() if kind.needs in ("", *capabilities) and name in requested]

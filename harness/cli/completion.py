@@ -15,6 +15,7 @@ import click
 from click.shell_completion import CompletionItem, get_completion_class
 
 from onethrone.harness import UsageError
+from onethrone.harness.common import user_dirs
 
 VARIABLE = "_ONETHRONE_COMPLETE"
 """Set by a shell that asks for completions."""
@@ -23,17 +24,11 @@ RUNS_MAX = 40
 FOLDERS_MAX = 2000
 """No more folders are looked at: results on a slow disk must not hold a shell up."""
 
-_INSTALL = {
-    "bash": "~/.local/share/bash-completion/completions/onethrone",
-    "zsh": "~/.zfunc/_onethrone",
-    "fish": "~/.config/fish/completions/onethrone.fish",
-}
-
 Completer = Callable[[click.Context, click.Parameter, str], list[CompletionItem]]
 
 
 @click.command()
-@click.argument("shell", type=click.Choice(sorted(_INSTALL)))
+@click.argument("shell", type=click.Choice(["bash", "fish", "zsh"]))
 @click.option("--install", is_flag=True, help="Write the script where the shell looks for it, and print its path.")
 @click.pass_context
 def completion(ctx: click.Context, shell: str, install: bool) -> None:
@@ -54,7 +49,7 @@ def completion(ctx: click.Context, shell: str, install: bool) -> None:
     if not install:
         click.echo(text)
         return
-    path = Path(_INSTALL[shell]).expanduser()
+    path = user_dirs.completions(shell)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text + "\n", encoding="utf-8")

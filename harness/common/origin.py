@@ -13,7 +13,8 @@ import secrets
 from pathlib import Path
 
 from onethrone.checker.history import FILE_NAMES
-from onethrone.harness.common import files
+from onethrone.harness import UsageError
+from onethrone.harness.common import files, user_dirs
 
 KEY_BYTES = SEAL_BYTES = 32
 _KEY_VARIABLE = "ONETHRONE_SESSION_KEY"
@@ -49,7 +50,7 @@ def _key() -> bytes:
     Where it cannot be stored, a key lasts for this command and its children: a campaign still trusts its own runs.
     """
     if _KEY_VARIABLE not in os.environ:
-        with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: there is no home directory
+        with contextlib.suppress(OSError, UsageError):  # UsageError: there is no home directory
             key = _stored_key()
             if len(key) == KEY_BYTES:
                 return key
@@ -57,8 +58,7 @@ def _key() -> bytes:
 
 
 def _stored_key() -> bytes:
-    state = os.environ.get("XDG_STATE_HOME", "")
-    path = (Path(state) if os.path.isabs(state) else Path.home() / ".local" / "state") / "onethrone" / "key"
+    path = user_dirs.state() / "key"
     if not path.exists():
         path.parent.mkdir(0o700, parents=True, exist_ok=True)
         new = files.temporary_path(path)

@@ -1,9 +1,9 @@
 """What each host can and cannot do, before a run finds out.
 
-A host is *usable* when a run can be carried out on it at all: SSH, root, Python.  What it lacks beyond that rules out
+A host is *usable* when a run can use it at all: SSH, root, Python.  What it lacks beyond that rules out
 some kinds of fault, which are refused at plan time with the reason that was found here
 (`Schedule.refusals(capabilities(reports))`).
-Everything is tried out on the host, by the injector's own `nemesis.injector.capabilities`, whose source is sent there.
+Everything is tested on the host, by the injector's own `nemesis.injector.capabilities`, whose source is sent there.
 """
 
 from __future__ import annotations
@@ -47,17 +47,17 @@ _REMEDIES = {
     "device-mapper": "The host needs e2fsprogs, and its kernel the modules dm_delay, dm_flakey and loop.",
     "faketime": "Install libfaketime on the host (Debian: apt-get install faketime).",
 }
-_OF_NETWORK = ("nft", "dup", "netem", "tbf")
+_NETWORK_CAPABILITIES = ("nft", "dup", "netem", "tbf")
 _PACKAGES = {"ip": "iproute2", "tc": "iproute2", "timeout": "coreutils", "sha256sum": "coreutils"}
 
 
-class _Found(Protocol):
+class _AddFinding(Protocol):
     def __call__(self, level: str, what: str, remedy: str = "") -> None: ...
 
 
 @dataclass
 class Finding:
-    """One thing that was looked at.  `level` is `fine`, `lacking` (some faults are ruled out) or `unusable`."""
+    """The result of one check.  `level` is `fine`, `lacking` (some faults are ruled out) or `unusable`."""
 
     level: str
     what: str
@@ -66,7 +66,7 @@ class Finding:
 
 @dataclass
 class HostReport:
-    """What was found on one host.  `capabilities` say "" where the host is able, otherwise why it is not."""
+    """The results for one host.  `capabilities` maps each to "" if the host has it, otherwise to the reason."""
 
     host: str
     findings: list[Finding] = field(default_factory=list)
@@ -77,7 +77,7 @@ class HostReport:
 
     @property
     def usable(self) -> bool:
-        """Whether a run can be carried out on it at all."""
+        """Whether a run can use it at all."""
         return all(finding.level != "unusable" for finding in self.findings)
 
 
@@ -89,16 +89,16 @@ def check_hosts(
     accept_new: bool = False,
     directory: str = STATE_DIRECTORY,
 ) -> list[HostReport]:
-    """Look at all hosts, ten at a time; the reports come in the order of the names.
+    """Check all hosts, ten at a time; the reports come in the order of the names.
 
     `directory`: where on each host a run will keep its files.  Each step has a deadline of its own; three hosts of a
     lab took 2 s.
     """
 
-    def look(name: str) -> HostReport:
+    def check_one(name: str) -> HostReport:
         return check_host(name, ssh_config, ssh, accept_new=accept_new, directory=directory)
 
-    return signals.thread_map(look, names, CONNECTING_AT_ONCE)
+    return signals.thread_map(check_one, names, CONNECTING_AT_ONCE)
 
 
 def check_host(
@@ -109,19 +109,19 @@ def check_host(
     accept_new: bool = False,
     directory: str = STATE_DIRECTORY,
 ) -> HostReport:
-    """Look at one host.  What is wrong with the host, or with what the config says of it, is in the report."""
+    """Check one host.  Problems with the host or its SSH config are in the report, and are not raised."""
     report = HostReport(name)
     with Remote(name, ssh_config, ssh=ssh, accept_new=accept_new) as remote:
         try:
             remote.connect()
             report.findings.append(Finding("fine", "SSH connects, and the host key is the known one"))
-            _look(remote, report, directory)
+            _inspect(remote, report, directory)
         except HostError as error:
             what = f"{error.message}: {'; '.join(error.output.splitlines())}" if error.output else error.message
             report.findings.append(Finding("unusable", what, error.remedy))
         except (ValueError, LookupError, TypeError) as error:
             remedy = "See that python3 prints nothing of its own there (sitecustomize, usercustomize)."
-            report.findings.append(Finding("unusable", f"what it answered cannot be read: {error}", remedy))
+            report.findings.append(Finding("unusable", f"its answer cannot be read: {error}", remedy))
         except UsageError as error:
             what = f"{error.where}: {error.message}" if error.where else error.message
             report.findings.append(Finding("unusable", what, error.remedy))
@@ -129,78 +129,83 @@ def check_host(
 
 
 def capabilities(reports: Sequence[HostReport]) -> Mapping[str, Mapping[str, str]]:
-    """By host and capability: "" where the host is able, otherwise the reason.  What `Schedule.refusals` takes."""
+    """By host and capability: "" if the host has it, otherwise the reason.  `Schedule.refusals` takes this."""
     return {report.host: report.capabilities for report in reports}
 
 
-def _look(remote: Remote, report: HostReport, directory: str) -> None:
-    def found(level: str, what: str, remedy: str = "") -> None:
+def _inspect(remote: Remote, report: HostReport, directory: str) -> None:
+    def add(level: str, what: str, remedy: str = "") -> None:
         report.findings.append(Finding(level, what, remedy))
 
     remote.measure()
     if remote.slowness > 1:
-        found("fine", f"it is slow, so its deadlines are {remote.slowness:g} times as long")
+        add("fine", f"it is slow, so its deadlines are {remote.slowness:g} times as long")
     sudo = root.privilege_of(remote)
-    found("fine", "sudo without a password" if sudo else "root")
+    add("fine", "sudo without a password" if sudo else "root")
 
-    asking = f"{sudo}python3 -c 'import sys; print(*sys.version_info[:3])'"
-    version = remote.run(asking, check=False, idempotent=True)
+    version_command = f"{sudo}python3 -c 'import sys; print(*sys.version_info[:3])'"
+    version = remote.run(version_command, check=False, idempotent=True)
     numbers = tuple(int(part) for part in version.text.split()) if version.status == 0 else ()
     if numbers < PYTHON_MIN:
-        has = "Python " + ".".join(map(str, numbers)) if numbers else "no python3"
+        installed = "Python " + ".".join(map(str, numbers)) if numbers else "no python3"
         needed = ".".join(map(str, PYTHON_MIN))
-        found("unusable", f"{has}; {needed} or later is needed", "Install it (Debian: apt-get install python3).")
+        add("unusable", f"{installed}; {needed} or later is needed", "Install it (Debian: apt-get install python3).")
         return
-    found("fine", "Python " + ".".join(map(str, numbers)))
+    add("fine", "Python " + ".".join(map(str, numbers)))
 
-    probing = sudo + remote.limited(_PROBE_DEADLINE_S, "python3", "-", directory)  # as rule 4 of `root` says
-    answer = remote.run(probing, input=_PROBE.read_bytes(), deadline_s=_PROBE_DEADLINE_S + 3, idempotent=True)
-    _read_probe(json.loads(answer.stdout), report, directory, found)
+    probe_command = sudo + remote.limited(_PROBE_DEADLINE_S, "python3", "-", directory)  # as rule 4 of `root` says
+    answer = remote.run(probe_command, input=_PROBE.read_bytes(), deadline_s=_PROBE_DEADLINE_S + 3, idempotent=True)
+    _read_probe(json.loads(answer.stdout), report, directory, add)
     if report.usable:
         root.rehearse(remote, sudo, directory)
-        found("fine", f"a run can keep its files in {directory}")
-    _look_at_clock(remote, report, found)
+        add("fine", f"a run can keep its files in {directory}")
+    _measure_clock(remote, report, add)
     sessions = remote.count_sessions(SESSIONS_MAX)
     if sessions < SESSIONS_MAX:
         remedy = f"Set MaxSessions to 10 in the host's sshd_config ({SESSIONS_MAX} at least)."
-        found("lacking", f"sshd allows only {plural(sessions, 'session')} at once", remedy)
+        add("lacking", f"sshd allows only {plural(sessions, 'session')} at once", remedy)
     else:
-        found("fine", f"sshd allows {SESSIONS_MAX} sessions at once")
+        add("fine", f"sshd allows {SESSIONS_MAX} sessions at once")
 
 
-def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, found: _Found) -> None:
+def _read_probe(facts: dict[str, Any], report: HostReport, directory: str, add: _AddFinding) -> None:
     report.capabilities = facts.pop("capabilities")
     report.facts = facts
     for capability, reason in report.capabilities.items():
         kinds = [kind.name for kind in KINDS.values() if kind.needs == capability]
         if not reason:
-            found("fine", f"{capability} works")
+            add("fine", f"{capability} works")
         elif kinds:
-            basis = {"frames": "tbf", "dup": "nft"}.get(capability, capability)
-            cause = basis if report.capabilities[basis] else capability
+            prerequisite = {"frames": "tbf", "dup": "nft"}.get(capability, capability)
+            cause = prerequisite if report.capabilities[prerequisite] else capability
             remedy = _REMEDIES[cause]
-            if "not permitted" in reason and cause in _OF_NETWORK:
+            if "not permitted" in reason and cause in _NETWORK_CAPABILITIES:
                 remedy = f"{_IN_CONTAINER}NET_ADMIN."
-            found("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", remedy)
+            add("lacking", f"no {capability} ({reason}): rules out {', '.join(kinds)}", remedy)
         else:
-            found("fine", f"no {capability} ({reason}), which no fault needs")
-    shared = clock_permission.why_not(facts)
-    found("fine", f"no fault can set its clock ({shared})" if shared else "its clock can be set (--allow-host-clock)")
+            add("fine", f"no {capability} ({reason}), which no fault needs")
+    clock_problem = clock_permission.obstacle(facts)
+    add(
+        "fine",
+        f"no fault can set its clock ({clock_problem})"
+        if clock_problem
+        else "its clock can be set (--allow-host-clock)",
+    )
     for tool, package in _PACKAGES.items():
         if not facts["tools"][tool]:
-            found("lacking", f"there is no {tool}", f"Install it (Debian: apt-get install {package}).")
+            add("lacking", f"there is no {tool}", f"Install it (Debian: apt-get install {package}).")
     free = facts["disk_free_bytes"]
     if not facts["disk_writable"]:
         remedy = "Its file system is read-only, or belongs to somebody else."
-        found("unusable", f"{directory} cannot be written", remedy)
+        add("unusable", f"{directory} cannot be written", remedy)
     elif free < DISK_FREE_MIN_BYTES:
         level = "unusable" if free < DISK_NEEDED_BYTES else "lacking"
-        found(level, f"{free / 1e6:.0f} MB of disk are free at {directory}", "Make room there: 1 GB at least.")
+        add(level, f"{free / 1e6:.0f} MB of disk are free at {directory}", "Make room there: 1 GB at least.")
     else:
-        found("fine", f"{free / 1e9:.1f} GB of disk are free")
+        add("fine", f"{free / 1e9:.1f} GB of disk are free")
 
 
-def _look_at_clock(remote: Remote, report: HostReport, found: _Found) -> None:
+def _measure_clock(remote: Remote, report: HostReport, add: _AddFinding) -> None:
     """The host's wall clock against ours; it was read at some time between sending and receiving (Cristian)."""
     deadline_s = 15.0 * remote.slowness
     process = remote.spawn(["python3", "-u", "-c", _CLOCK_SERVER], deadline_s=deadline_s)
@@ -224,12 +229,12 @@ def _look_at_clock(remote: Remote, report: HostReport, found: _Found) -> None:
     offset_ms, error_ms = report.clock_offset_ns / 1e6, report.clock_error_ns / 1e6
     text = f"its clock is {offset_ms:+.3f} ms off ours, give or take {error_ms:.3f} ms"
     if abs(report.clock_offset_ns) - report.clock_error_ns > CLOCK_OFFSET_MAX_NS:
-        found("lacking", text, "Reports allow for it; logs are easier to read with NTP on the host (Debian: chrony).")
+        add("lacking", text, "Reports allow for it; logs are easier to read with NTP on the host (Debian: chrony).")
     else:
-        found("fine", text)
+        add("fine", text)
 
 
-# --- for people -------------------------------------------------------------------------------------------------------
+# --- output -----------------------------------------------------------------------------------------------------------
 
 
 def render(reports: Sequence[HostReport], *, all_findings: bool = False) -> str:

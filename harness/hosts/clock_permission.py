@@ -18,13 +18,13 @@ from onethrone.nemesis.storm import HOST_CLOCK
 NOT_ALLOWED = "nobody allowed it: add --allow-host-clock, or allow_host_clock = true under [hosts] in the plan"
 
 
-def why_not(facts: Mapping[str, Any]) -> str:
+def obstacle(facts: Mapping[str, Any]) -> str:
     """Why the clock of the host with these facts cannot be set; empty if it can."""
     if facts.get("boot_id") == boot_id():
         return "its clock is this machine's, too"
-    return str(facts.get("own_clock", "the host did not say whether its clock is its own"))
+    return str(facts.get("own_clock", "the host did not report whether its clock is its own"))
 
 
 def capabilities(facts: Mapping[str, Any], allowed: bool) -> dict[str, str]:
     """The capability of a host with these facts: "", or the reason why it is not there."""
-    return {HOST_CLOCK: why_not(facts) or ("" if allowed else NOT_ALLOWED)}
+    return {HOST_CLOCK: obstacle(facts) or ("" if allowed else NOT_ALLOWED)}

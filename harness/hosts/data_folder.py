@@ -28,8 +28,8 @@ tar -C "$1" -czf - .
 
 def fetch(remote: Remote, path: str, local: Path, deadline_s: float) -> None:
     """Copies the files in the folder `path` into a new folder `local`, or leaves none.  Raises HostError."""
-    words = ["sh", "-c", _SEND, "sh", path, str(MAX_BYTES >> 10)]
-    packed = remote.run(words, deadline_s=deadline_s, idempotent=True).stdout
+    argv = ["sh", "-c", _SEND, "sh", path, str(MAX_BYTES >> 10)]
+    packed = remote.run(argv, deadline_s=deadline_s, idempotent=True).stdout
     try:
         local.mkdir()
         _unpack(packed, local)
@@ -42,7 +42,7 @@ def _unpack(packed: bytes, local: Path) -> None:
     gzip = zlib.decompressobj(wbits=31)
     data = gzip.decompress(packed, ARCHIVE_MAX_BYTES)
     if gzip.unconsumed_tail:
-        raise ValueError("it is larger than it said")
+        raise ValueError("it is larger than the host reported")
     with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
         for member in archive:
             name = member.name.removeprefix("./")

@@ -2,30 +2,30 @@
 
 The model.  We know two kinds of fact about a host's monotonic clock:
 
-*   A request that we sent at `sent` (our clock) was heard at `heard` (the host's).  So `heard` was not before `sent`.
-*   A message that was stamped `said` (the host's) was received at `received` (ours).  So `said` was not after that.
+*   A request that we sent at `sent` (our clock) arrived at `arrived` (the host's).  So `arrived` was not before `sent`.
+*   A message stamped at `stamped` (the host's) was received at `received` (ours).  So it was not stamped later.
 
 Between two instants of the host, our clock goes on by at least the same time less DRIFT.  It may go on by more: a
-virtual machine that stands still, or is suspended, loses time, and nobody tells us.  So an instant of the host has its
-earliest time from the requests that were heard *before* it, and its latest time from the messages that were stamped
-*after* it.  A host that stood still between the two makes the bound as wide as it stood still, and never wrong.
+virtual machine that stalls, or is suspended, loses time, and nobody tells us.  So an instant of the host has its
+earliest time from the requests that arrived *before* it, and its latest time from the messages that were stamped
+*after* it.  A host that stalled between the two makes the bound as wide as it stalled, and never wrong.
 
 The wall clock of a host differs from its monotonic one by a constant, until somebody sets it.  Each message carries the
-difference, and a `WallClock` keeps it as *stretches*: constant ones, and between them short ones in which it was set.
+difference, and a `WallClock` keeps it as *segments*: constant ones, and between them short ones in which it was set.
 
 The rules:
 
 1.  The true time lies within the bound.  Where nothing bounds it (it is before the first exchange, or after the stamp
     of the message that it came with), `TimeUnknown` is raised: there is no guess.
-2.  Facts that contradict each other mean that our own clock stood still, or that a clock runs wrong by more than DRIFT.
+2.  Facts that contradict each other mean that our own clock stalled, or that a clock runs wrong by more than DRIFT.
     All facts so far are dropped then.  So they are when the host's clock leaps, ahead or back, as it may in a move to
     another machine.
 3.  A time of the wall clock that fits two instants, since the clock was set back, is mapped to both and what is
     between.  (A clock that is set and set back between two messages is not seen.)
-4.  Two short exchanges between which the host lost time say that it stood still, and for how long (`Standstill`).  One
-    that took long cannot tell where the time went, and is passed over.
+4.  Two short exchanges between which the host lost time say that it stalled, and for how long (`Stall`).  One
+    that took long cannot tell where the time went, and is ignored.
 
-Example (ms): sent 0, heard 100; a message stamped 110 is received at 13.  The host's 108 is 8 to 11 by our clock.
+Example (ms): sent 0, arrived 100; a message stamped 110 is received at 13.  The host's 108 is 8 to 11 by our clock.
 """
 
 from __future__ import annotations
@@ -40,14 +40,14 @@ from onethrone.harness import HarnessError
 
 DRIFT = 500e-6
 """How far two clocks may run apart, as a fraction: the kernel steers CLOCK_MONOTONIC by at most this much."""
-FACTS_MAX = 4096
+BOUNDS_MAX = 4096
 """Maximum number of facts of each kind; above it every second one goes, which makes old bounds wider."""
 EXCHANGES_MAX = 8
 """Exchanges that tell where the clock is *now*: those of the last four seconds, at two heartbeats a second."""
 SET_NS = 1_000_000
 """A wall clock that moved by less against the monotonic one was not set; the measurement is that bad at times."""
-STRETCHES_MAX = 1000
-"""Maximum number of stretches of the wall clock; the oldest go first."""
+SEGMENTS_MAX = 1000
+"""Maximum number of segments of the wall clock; the oldest go first."""
 
 # Whole numbers: our clock goes on by at least _SLOW / _UNIT of a nanosecond for each nanosecond of the host's.
 _UNIT = round(1 / DRIFT)
@@ -55,7 +55,7 @@ _SLOW = _UNIT - 1
 _ROUNDING = 2 * _UNIT
 """Stamps are whole nanoseconds: each is wrong by up to one."""
 
-_Fact = tuple[int, int]
+_Bound = tuple[int, int]
 """(the host's stamp, our time at stamp 0 if our clock went _SLOW; in 1 / _UNIT of a nanosecond)."""
 _stamp = itemgetter(0)
 
@@ -66,35 +66,35 @@ class TimeUnknown(HarnessError):
 
 class _Exchange(NamedTuple):
     sent: int
-    heard: int
+    arrived: int
     answered: int
     received: int
 
     @property
-    def ways(self) -> int:
-        """The two ways together: the round trip without the host's own time."""
-        return max(0, (self.received - self.sent) - (self.answered - self.heard))
+    def transit_ns(self) -> int:
+        """The round trip without the host's own time."""
+        return max(0, (self.received - self.sent) - (self.answered - self.arrived))
 
     @property
     def ahead(self) -> int:
-        """How far the host was ahead of us, give or take half of the ways."""
-        return ((self.heard - self.sent) + (self.answered - self.received)) // 2
+        """How far the host was ahead of us, give or take half of the transit time."""
+        return ((self.arrived - self.sent) + (self.answered - self.received)) // 2
 
     def agrees(self, other: _Exchange) -> bool:
         """Whether the host may have been as far ahead then as now."""
         drifted = DRIFT * abs(self.received - other.sent)
-        return abs(self.ahead - other.ahead) <= (self.ways + other.ways) / 2 + drifted + 4
+        return abs(self.ahead - other.ahead) <= (self.transit_ns + other.transit_ns) / 2 + drifted + 4
 
 
-class Standstill(NamedTuple):
-    """Between `since` and `until`, by our clock, the host stood still for `lost_ns`, or its clock did."""
+class Stall(NamedTuple):
+    """Between `since` and `until`, by our clock, the host stalled for `lost_ns`, or its clock did."""
 
     since: int
     until: int
     lost_ns: int
 
 
-STOOD_STILL_NS = 100_000_000
+STALL_MIN_NS = 100_000_000
 """A host that loses less than this is as late as one that is a little busy."""
 _OLD_NS = 60_000_000_000
 """An exchange from before this tells little: the clocks have drifted since."""
@@ -106,74 +106,74 @@ class HostClock:
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self.first: int | None = None
-        """The host's time at which it first heard us; None: it did not yet."""
+        """The host's time at which our first request arrived; None: it did not yet."""
         # Both rise in stamps and in values: a fact that another one makes superfluous is not kept.
-        self._earliest: list[_Fact] = []
-        self._latest: list[_Fact] = []
+        self._earliest: list[_Bound] = []
+        self._latest: list[_Bound] = []
         self._exchanges: deque[_Exchange] = deque(maxlen=EXCHANGES_MAX)
         self._short: _Exchange | None = None
         """The last exchange that was short enough to tell whether the host lost time since."""
 
-    def asked(self, sent: int, heard: int) -> None:
-        """The host heard at `heard`, by its clock, what we sent at `sent` or later."""
+    def add_request(self, sent: int, arrived: int) -> None:
+        """The host received at `arrived`, by its clock, what we sent at `sent` or later."""
         with self._lock:
-            self.first = heard if self.first is None else self.first
-            fact = (heard, sent * _UNIT - heard * _SLOW - _ROUNDING)
-            if not self._earliest or (heard >= self._earliest[-1][0] and fact[1] > self._earliest[-1][1]):
-                self._earliest.append(fact)
-            if len(self._earliest) > FACTS_MAX:
+            self.first = arrived if self.first is None else self.first
+            bound = (arrived, sent * _UNIT - arrived * _SLOW - _ROUNDING)
+            if not self._earliest or (arrived >= self._earliest[-1][0] and bound[1] > self._earliest[-1][1]):
+                self._earliest.append(bound)
+            if len(self._earliest) > BOUNDS_MAX:
                 del self._earliest[1::2]
 
-    def told(self, said: int, received: int) -> None:
-        """We received at `received` what the host stamped with `said`."""
+    def add_message(self, stamped: int, received: int) -> None:
+        """We received at `received` what the host stamped with `stamped`."""
         with self._lock:
-            fact = (said, received * _UNIT - said * _SLOW + _ROUNDING)
-            if self._earliest and fact[1] < self._earliest[-1][1] and said >= self._earliest[-1][0]:
-                self._drop_facts()
-            if self._latest and said < self._latest[-1][0]:
+            bound = (stamped, received * _UNIT - stamped * _SLOW + _ROUNDING)
+            if self._earliest and bound[1] < self._earliest[-1][1] and stamped >= self._earliest[-1][0]:
+                self._drop_bounds()
+            if self._latest and stamped < self._latest[-1][0]:
                 return
-            while self._latest and self._latest[-1][1] >= fact[1]:
+            while self._latest and self._latest[-1][1] >= bound[1]:
                 self._latest.pop()
-            self._latest.append(fact)
-            if len(self._latest) > FACTS_MAX:
+            self._latest.append(bound)
+            if len(self._latest) > BOUNDS_MAX:
                 del self._latest[:-1:2]
 
-    def _drop_facts(self) -> None:
+    def _drop_bounds(self) -> None:
         self._earliest.clear()
         self._latest.clear()
         self._exchanges.clear()
 
-    def exchange(self, sent: int, heard: int, answered: int, received: int) -> Standstill | None:
-        """We sent once and received by our clock; the host heard and answered by its own.
+    def exchange(self, sent: int, arrived: int, answered: int, received: int) -> Stall | None:
+        """We sent once and received by our clock; the host received and answered by its own.
 
-        Returns when the host stood still since the exchanges before, if it did.
+        Returns when the host stalled since the exchanges before, if it did.
         """
         with self._lock:
-            if any(old.received < sent and heard < old.answered for old in self._exchanges):  # its clock went back
-                self._drop_facts()
-            self.asked(sent, heard)
-            self.told(answered, received)
+            if any(old.received < sent and arrived < old.answered for old in self._exchanges):  # its clock went back
+                self._drop_bounds()
+            self.add_request(sent, arrived)
+            self.add_message(answered, received)
             if not self._earliest:
-                self.asked(sent, heard)
-            new = _Exchange(sent, heard, answered, received)
-            # What says otherwise is from before the host stood still.
+                self.add_request(sent, arrived)
+            new = _Exchange(sent, arrived, answered, received)
+            # What says otherwise is from before the host stalled.
             agreeing = [old for old in self._exchanges if old.agrees(new)]
             self._exchanges.clear()
             self._exchanges.extend([*agreeing, new])
-            return self._stood_still(new)
+            return self._detect_stall(new)
 
-    def _stood_still(self, new: _Exchange) -> Standstill | None:
+    def _detect_stall(self, new: _Exchange) -> Stall | None:
         before = self._short
         if before is None:
             self._short = new
             return None
         lost = before.ahead - new.ahead
-        doubt = (before.ways + new.ways) / 2 + DRIFT * (new.received - before.sent)
-        if lost > max(STOOD_STILL_NS, 4 * doubt):
+        uncertainty = (before.transit_ns + new.transit_ns) / 2 + DRIFT * (new.received - before.sent)
+        if lost > max(STALL_MIN_NS, 4 * uncertainty):
             self._short = new
-            return Standstill(before.sent, new.received, lost)  # it may have stopped while its answer was on the way
+            return Stall(before.sent, new.received, lost)  # it may have stopped while its answer was on the way
         is_old = new.sent - before.received > _OLD_NS
-        if new.ways <= 2 * before.ways + 1_000_000 or (is_old and abs(lost) <= doubt):
+        if new.transit_ns <= 2 * before.transit_ns + 1_000_000 or (is_old and abs(lost) <= uncertainty):
             self._short = new
         return None
 
@@ -186,11 +186,11 @@ class HostClock:
         """Our time of the host's, which may be wrong by `error_ns` itself, and its error bound.  Raises TimeUnknown."""
         with self._lock:
             if not self._earliest or not self._latest:
-                raise TimeUnknown("a time of a host was to be mapped before anything was heard from the host")
+                raise TimeUnknown("a time of a host was to be mapped before anything was received from the host")
             first, last = self._earliest[0][0], self._latest[-1][0]
             if host_ns + error_ns < first:
                 raise TimeUnknown(
-                    f"its time is {(first - host_ns) / 1e9:.3f} s before the controller heard from the host"
+                    f"its time is {(first - host_ns) / 1e9:.3f} s before the controller's first contact with the host"
                 )
             if host_ns - error_ns > last:
                 raise TimeUnknown(f"its time is {(host_ns - last) / 1e9:.3f} s after it was read")
@@ -205,21 +205,21 @@ class HostClock:
         """The host's time of ours, now or soon: an estimate, from the shortest of the last exchanges."""
         with self._lock:
             if not self._exchanges:
-                raise TimeUnknown("a time of a host was asked for before anything was heard from the host")
-            return controller_ns + min(self._exchanges, key=lambda exchange: exchange.ways).ahead
+                raise TimeUnknown("a time of a host was asked for before anything was received from the host")
+            return controller_ns + min(self._exchanges, key=lambda exchange: exchange.transit_ns).ahead
 
     def ahead_ns(self) -> int:
         """How far the host is ahead of us: an estimate, as `to_host_time`."""
         return self.to_host_time(0)
 
-    def way_ns(self) -> int:
-        """The usual way there of late: half of the two ways (the median)."""
+    def one_way_ns(self) -> int:
+        """The median one-way delay of the recent exchanges: half of the transit time."""
         with self._lock:
-            late = sorted(exchange.ways // 2 for exchange in self._exchanges)
-            return late[len(late) // 2] if late else 0
+            recent = sorted(exchange.transit_ns // 2 for exchange in self._exchanges)
+            return recent[len(recent) // 2] if recent else 0
 
 
-class _Stretch(NamedTuple):
+class _Segment(NamedTuple):
     """From `since` to `until`, by the monotonic clock, the wall clock was ahead of it by `low` to `high`."""
 
     since: int
@@ -232,31 +232,31 @@ class WallClock:
     """A host's wall clock against its monotonic one.  All times are nanoseconds."""
 
     def __init__(self) -> None:
-        self._stretches: deque[_Stretch] = deque(maxlen=STRETCHES_MAX)
+        self._segments: deque[_Segment] = deque(maxlen=SEGMENTS_MAX)
 
-    def seen(self, host_ns: int, low: int, high: int) -> None:
+    def add_reading(self, host_ns: int, low: int, high: int) -> None:
         """At `host_ns` by the monotonic clock, the wall clock was ahead of it by `low` to `high`."""
-        if not self._stretches:
-            self._stretches.append(_Stretch(host_ns, host_ns, low, high))
+        if not self._segments:
+            self._segments.append(_Segment(host_ns, host_ns, low, high))
             return
-        last = self._stretches[-1]
+        last = self._segments[-1]
         if host_ns < last.until:
             return
         both = (min(last.low, low), max(last.high, high))
         if both[1] - both[0] <= SET_NS:
-            self._stretches[-1] = _Stretch(last.since, host_ns, *both)
+            self._segments[-1] = _Segment(last.since, host_ns, *both)
         else:
-            self._stretches.append(_Stretch(last.until, host_ns, *both))
-            self._stretches.append(_Stretch(host_ns, host_ns, low, high))
+            self._segments.append(_Segment(last.until, host_ns, *both))
+            self._segments.append(_Segment(host_ns, host_ns, low, high))
 
     def to_host_time(self, wall_ns: int, error_ns: int = 0) -> tuple[int, int]:
         """The monotonic time of the wall clock's, and its error bound.  Raises TimeUnknown."""
-        fitting = []
-        for since, until, low, high in tuple(self._stretches):  # another thread may append to it
+        matches = []
+        for since, until, low, high in tuple(self._segments):  # another thread may append to it
             begin, end = max(since, wall_ns - error_ns - high), min(until, wall_ns + error_ns - low)
             if begin <= end:
-                fitting.append((begin, end))
-        if not fitting:
+                matches.append((begin, end))
+        if not matches:
             raise TimeUnknown("its timestamp matches no time that the host's wall clock has shown since the run began")
-        begin, end = min(fitting)[0], max(end for _, end in fitting)
+        begin, end = min(matches)[0], max(end for _, end in matches)
         return (begin + end) // 2, (end - begin + 1) // 2

@@ -1,10 +1,10 @@
-"""The controller's side of one host's injector: a resident program on the host, asked through one SSH channel.
+"""The controller's side of one host's injector: a daemon on the host, reached through one SSH channel.
 
     injector = Injector(remote, "/run/onethrone", lease_s=30, on_lines=..., on_event=...)
     injector.start(build("onethrone.nemesis.injector"))
     injector.request("start", server={...}).expect()
 
-The model.  An `Injector` has a channel to its host's resident (see `nemesis.injector` for the protocol), a thread that
+The model.  An `Injector` has a channel to its host's daemon (see `nemesis.injector` for the protocol), a thread that
 reads it, and a table of requests that are not answered yet.  The stamps of all messages go into a `HostClock` and a
 `WallClock`, which map the host's times to ours.
 
@@ -12,10 +12,10 @@ The rules:
 
 1.  A request has an id and a deadline.  When the channel breaks it is sent again, under the same id, on the next one;
     the host does it once.  What is not answered in time is *unknown*, never done and never not done.
-2.  A channel that breaks or stays silent is made anew.  The streams are taken up at the offset that was reached, the
+2.  A channel that breaks or stays silent is replaced.  The streams resume at the offset that was reached, the
     events at their number: nothing is lost and nothing comes twice.  When that fails for two leases, the host has
     healed itself and is *lost*: every request to it fails at once.
-3.  Nothing counts as received before it was used, and nothing that fails here is passed over in silence: whatever else
+3.  Nothing counts as received before it was used, and nothing that fails here is ignored: whatever else
     ends the thread that reads makes the host lost, with the reason.
 """
 
@@ -36,7 +36,7 @@ from typing import Any
 from onethrone.harness import DeadlinePassed, HostError, describe_unexpected
 from onethrone.harness.common import signals
 from onethrone.harness.hosts.host_clock import HostClock, TimeUnknown, WallClock
-from onethrone.harness.hosts.reboots import Boots
+from onethrone.harness.hosts.reboots import BootClock
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import Remote
 from onethrone.nemesis.injector.deadlines import DeadlineScale
@@ -45,14 +45,14 @@ from onethrone.nemesis.injector.relay import NO_INJECTOR
 LOG = logging.getLogger(__name__)
 
 Line = str | dict[str, str]
-"""A line, or what its host says of one that is not text: `line`, its beginning, and `why`."""
+"""A line, or what its host reports about one that is not text: `line`, its beginning, and `reason`."""
 OnLines = Callable[[str, str, list[Line]], None]
 OnEvent = Callable[[str, dict[str, Any]], None]
 
 ARCHIVE = "onethrone-injector.pyz"
 """The injector's program, in its own folder on a host."""
-STOOD_STILL = "stood-still"
-"""An event that the host cannot know of: a `Standstill`, found out by its clock."""
+STALLED = "stalled"
+"""An event that the host cannot know of: a `Stall`, found out by its clock."""
 HEARTBEAT_S = 0.5
 SEND_DEADLINE_S = 2.0
 
@@ -89,17 +89,17 @@ class _Pending:
         self.line = line
         self.sent_ns = 0
         """When it was sent first."""
-        self.sendings = 0
+        self.attempts = 0
         self.answer: Answer | None = None
         self.answered = threading.Event()
-        self.news: threading.Event | None = None
-        """Set with `answered`, for who waits for one of several."""
+        self.any_answered: threading.Event | None = None
+        """Set with `answered`, for a caller that waits for one of several."""
 
     def settle(self, answer: Answer) -> None:
         self.answer = answer
         self.answered.set()
-        if self.news is not None:
-            self.news.set()
+        if self.any_answered is not None:
+            self.any_answered.set()
 
 
 class Injector:
@@ -122,33 +122,33 @@ class Injector:
         the host is lost.
         """
         self.host = remote.name
-        self.slowness, self._pace = remote.slowness, DeadlineScale(remote.slowness, lease_s)
+        self.slowness, self._deadlines = remote.slowness, DeadlineScale(remote.slowness, lease_s)
         self.clock = HostClock()
         self.wall_clock = WallClock()
         self.lines_window_ns = (0, 0)
-        """When the lines that are being heard had not appeared in their file yet, and when they had; by the host's
+        """When the lines that are being delivered had not appeared in their file yet, and when they had; by the host's
         monotonic clock, in nanoseconds."""
         self.lost = ""
         """Why the host is given up; empty while it is not."""
         self.received: dict[str, int] = {}
         """By stream: how many lines came and were used."""
         self.offline = False
-        """Its host stands still, or has no power, as a fault wants it.  However long that lasts, no word of it is
+        """A fault has frozen its host, or cut its power.  However long that lasts, no message is
         expected and no channel to it is made: the connection belongs to whoever brings the host back."""
-        self.boots = Boots()
-        self._gone: dict[str, int] = {}
+        self.boot_clock = BootClock()
+        self._lost_lines: dict[str, int] = {}
         """By stream: how many lines came that are no longer in the file."""
         self._remote = remote
         self._lease_s = lease_s
         self._directory = directory
         self._archive = f"{directory}/{ARCHIVE}"
         # sudo keeps nothing of the environment, and the injector has to know what never to cut.
-        keep = 'env SSH_CONNECTION="$SSH_CONNECTION" ' if privilege else ""
-        self._command = f"{privilege}{keep}{shlex.quote(python)} {shlex.quote(self._archive)}"
+        keep_env = 'env SSH_CONNECTION="$SSH_CONNECTION" ' if privilege else ""
+        self._command = f"{privilege}{keep_env}{shlex.quote(python)} {shlex.quote(self._archive)}"
         self._on_lines = on_lines
         self._on_event = on_event
         self._lock = threading.Lock()
-        # Ids rise over controllers too, so that a resident never takes a request for one of the last controller's.
+        # Ids rise over controllers too, so that a daemon never takes a request for one of the last controller's.
         self._ids = itertools.count(time.time_ns() // 1000)
         self._pending: dict[int, _Pending] = {}
         self._pings: deque[int] = deque()
@@ -156,15 +156,15 @@ class Injector:
         self._next_event = 0
         self._process: RemoteProcess | None = None
         self._reader: threading.Thread | None = None
-        self._heard_ns = 0
+        self._last_message_ns = 0
         self._attach_s = min(15.0, max(2.0, lease_s / 2))
         """Maximum seconds for a new channel.  It grows with the time that the first one took."""
         self._closing = threading.Event()
 
-    # ---- life ------------------------------------------------------------------------------------------------------
+    # ---- lifecycle --------------------------------------------------------------------------------------------------
 
     def start(self, archive: bytes, deadline_s: float = 30.0) -> None:
-        """Put the program on the host, start its resident, and attach to it.  Raises HostError."""
+        """Put the program on the host, start its daemon, and attach to it.  Raises HostError."""
         self._serve(archive, deadline_s)
         began = time.monotonic()
         self._attach(deadline_s * self.slowness)
@@ -184,18 +184,18 @@ class Injector:
                 raise
             raise HostError(self.host, f"its injector did not start: {error.output}", status=error.status) from None
 
-    def start_again(self, archive: bytes, streams: Mapping[str, tuple[int, int]], deadline_s: float = 60.0) -> None:
-        """The host has booted anew while it was `away`: start a resident there, and go on with that one.
+    def restart(self, archive: bytes, streams: Mapping[str, tuple[int, int]], deadline_s: float = 60.0) -> None:
+        """The host rebooted while it was `offline`: start a new daemon there, and attach to it.
 
         `streams`: how many whole lines each file still has, and their bytes.  Raises HostError.
         """
         with self._lock:
             process, self._next_event = self._process, 0
-            self.boots.booted()
+            self.boot_clock.booted()
             self.clock, self.wall_clock = HostClock(), WallClock()
             for stream, (lines, size) in streams.items():
                 self._streams[stream] = (self._streams[stream][0], size)
-                self._gone[stream] = self.received.get(stream, 0) - lines
+                self._lost_lines[stream] = self.received.get(stream, 0) - lines
         if process is not None:
             process.close()
         self._serve(archive, deadline_s)
@@ -207,7 +207,7 @@ class Injector:
                 raise HostError(self.host, self.lost or f"its new injector did not answer within {deadline_s:g} s")
 
     def close(self) -> None:
-        """Leave the channel.  The resident heals the host when its lease runs out."""
+        """Leave the channel.  The daemon heals the host when its lease runs out."""
         self._closing.set()
         process = self._process
         if process is not None:
@@ -217,7 +217,7 @@ class Injector:
         self.give_up("the controller has left")
 
     def shutdown(self, deadline_s: float = 30.0, *, gracefully: bool = True) -> Answer:
-        """Undo every fault, stop the servers, and end the resident."""
+        """Undo every fault, stop the servers, and end the daemon."""
         answer = self.request("shutdown", deadline_s, gracefully=gracefully)
         self.close()
         return answer
@@ -225,18 +225,18 @@ class Injector:
     # ---- requests --------------------------------------------------------------------------------------------------
 
     def request(self, do: str, deadline_s: float = 10.0, **fields: Any) -> Answer:
-        """Ask, and wait for the answer at most `deadline_s` times the host's slowness."""
+        """Send a request, and wait for the answer at most `deadline_s` times the host's slowness."""
         pending = self.prepare({"do": do, **fields})
         self.send(pending)
         return self.wait(pending, time.monotonic() + deadline_s * self.slowness)
 
-    def prepare(self, order: Mapping[str, Any], at_ns: int | None = None) -> _Pending:
+    def prepare(self, request: Mapping[str, Any], at_ns: int | None = None) -> _Pending:
         """The request's line, not yet sent.  `at_ns`: not before this instant of our clock."""
         number = next(self._ids)
-        record: dict[str, Any] = {"id": number, **order}
+        record: dict[str, Any] = {"id": number, **request}
         if at_ns is not None and self.clock.known:
-            record["at"] = self.clock.to_host_time(at_ns) - self.boots.shift_ns
-        return _Pending(number, order["do"], json.dumps(record).encode())
+            record["at"] = self.clock.to_host_time(at_ns) - self.boot_clock.shift_ns
+        return _Pending(number, request["do"], json.dumps(record).encode())
 
     def send(self, pending: _Pending) -> None:
         """Never raises: what cannot be sent now is sent again when there is a channel again."""
@@ -253,8 +253,8 @@ class Injector:
         any(pending.answered.wait(slice_s) for slice_s in signals.slices(until - time.monotonic()))
         with self._lock:
             self._pending.pop(pending.number, None)
-        why = f'no answer to "{pending.do}" in time'
-        return pending.answer or Answer(False, error=why, unknown=True, host=self.host)
+        reason = f'no answer to "{pending.do}" in time'
+        return pending.answer or Answer(False, error=reason, unknown=True, host=self.host)
 
     def ping(self) -> None:
         """Send a heartbeat; its answer is read whenever it comes, or never."""
@@ -272,7 +272,7 @@ class Injector:
     # ---- streams -----------------------------------------------------------------------------------------------------
 
     def tail(self, stream: str, path: str, offset: int = 0, deadline_s: float = 10.0) -> None:
-        """Have `on_lines` told of every line of the host's file from `offset` on, as it grows."""
+        """Pass to `on_lines` every line of the host's file from `offset` on, as it grows."""
         with self._lock:
             self._streams[stream] = (path, offset)
             self.received.setdefault(stream, 0)
@@ -284,11 +284,11 @@ class Injector:
         A last line without an end is one, too.  Raises HostError.
         """
         counts = {}
-        for stream, found in self.request("drain", deadline_s).expect()["streams"].items():
-            rest = [found["rest"]] if found["rest"] else []
+        for stream, summary in self.request("drain", deadline_s).expect()["streams"].items():
+            rest = [summary["rest"]] if summary["rest"] else []
             if rest:
-                self._use(stream, rest)
-            sent = found["lines"] + len(rest) + self._gone.get(stream, 0)
+                self._deliver(stream, rest)
+            sent = summary["lines"] + len(rest) + self._lost_lines.get(stream, 0)
             counts[stream] = {"sent": sent, "received": self.received.get(stream, 0)}
         return counts
 
@@ -297,16 +297,16 @@ class Injector:
     def _transmit(self, process: RemoteProcess | None, pending: _Pending) -> None:
         if process is None:
             return
-        pending.sendings += 1
+        pending.attempts += 1
         pending.sent_ns = pending.sent_ns or time.monotonic_ns()
         try:
-            process.send_line(pending.line, self._pace.blocking(SEND_DEADLINE_S))
+            process.send_line(pending.line, self._deadlines.blocking(SEND_DEADLINE_S))
         except HostError as error:
             LOG.info("%s: a request waits for a new channel: %s", self.host, error)
             process.close()
 
     def _attach(self, deadline_s: float) -> None:
-        """A new channel, streams and events taken up, unanswered requests sent again.  Raises HostError."""
+        """A new channel, streams and events resumed, unanswered requests sent again.  Raises HostError."""
         until = time.monotonic() + deadline_s
         process = self._remote.spawn(
             f"exec {self._command} attach --dir {shlex.quote(self._directory)}", deadline_s=deadline_s
@@ -317,13 +317,13 @@ class Injector:
             for request in (ping, hello):
                 with self._lock:
                     self._pending[request.number] = request
-                request.sent_ns, request.sendings = time.monotonic_ns(), 1
+                request.sent_ns, request.attempts = time.monotonic_ns(), 1
                 process.send_line(request.line, deadline_s)
             while not hello.answered.is_set():
                 line = process.read_line(max(0.001, until - time.monotonic()))
                 if line is None:
                     raise HostError(self.host, f"the injector cannot be reached: {process.stderr or 'it is gone'}")
-                self._hear(line)
+                self._on_message(line)
             if hello.answer is not None:
                 hello.answer.expect()
             with self._lock:
@@ -345,15 +345,15 @@ class Injector:
             raise
 
     def _read(self) -> None:
-        """In a thread.  It does not end without a word."""
+        """The reader thread.  If it fails, the host is lost."""
         try:
-            self._read_on()
+            self._read_loop()
         except Exception as error:
-            LOG.exception("%s: what it says cannot be heard", self.host)
-            self.give_up(f"the controller could not go on hearing it: {describe_unexpected(error)}")
+            LOG.exception("%s: its messages cannot be read", self.host)
+            self.give_up(f"the controller could not read its messages any more: {describe_unexpected(error)}")
 
-    def _read_on(self) -> None:
-        silent_ns = int(self._pace.blocking(max(4 * HEARTBEAT_S, min(10.0, self._lease_s / 3))) * 1e9)
+    def _read_loop(self) -> None:
+        silent_ns = int(self._deadlines.blocking(max(4 * HEARTBEAT_S, min(10.0, self._lease_s / 3))) * 1e9)
         while not self._closing.is_set() and not self.lost:
             process = self._process
             line: bytes | None = None
@@ -361,25 +361,25 @@ class Injector:
                 if process is not None:
                     line = process.read_line(0.5)
                 if line is not None:
-                    self._hear(line)
+                    self._on_message(line)
             except DeadlinePassed:
                 if self.offline:
-                    self._heard_ns = time.monotonic_ns()
-                if time.monotonic_ns() - self._heard_ns < silent_ns:
+                    self._last_message_ns = time.monotonic_ns()
+                if time.monotonic_ns() - self._last_message_ns < silent_ns:
                     continue
-                LOG.warning("%s: nothing was heard for %.1f s", self.host, silent_ns / 1e9)
+                LOG.warning("%s: nothing was received for %.1f s", self.host, silent_ns / 1e9)
                 line = None
             except HostError as error:
                 LOG.warning("%s", error)
                 line = None
-            if line is None and not self._again(process):
+            if line is None and not self._reconnect(process):
                 return
 
-    def _again(self, process: RemoteProcess | None) -> bool:
+    def _reconnect(self, process: RemoteProcess | None) -> bool:
         """Make a new channel; False when that is over: closing, or the host is lost."""
         until = time.monotonic() + 2 * self._lease_s
-        pause_s, login_s = 0.05, self._pace.blocking(self._remote.connect_deadline_s)
-        silent = process is not None and time.monotonic_ns() - self._heard_ns > 1e9
+        pause_s, login_s = 0.05, self._deadlines.blocking(self._remote.connect_deadline_s)
+        silent = process is not None and time.monotonic_ns() - self._last_message_ns > 1e9
         while not self._closing.is_set() and not self.lost:
             if self.offline:
                 self._drop_channel()
@@ -411,41 +411,41 @@ class Injector:
             process.close()
 
     def give_up(self, reason: str) -> None:
-        """The host is lost from now on; the first reason counts, and is told of.  Any thread may say so."""
+        """The host is lost from now on; the first reason counts, and is reported.  Any thread may call this."""
         with self._lock:
-            told = self._closing.is_set() or bool(self.lost)
+            reported = self._closing.is_set() or bool(self.lost)
             self.lost = self.lost or reason
             pending, self._pending = list(self._pending.values()), {}
         self._drop_channel()
-        for one in pending:
-            one.settle(Answer(False, error=reason, unknown=True, host=self.host))
-        if not told and self._on_event is not None:
+        for waiter in pending:
+            waiter.settle(Answer(False, error=reason, unknown=True, host=self.host))
+        if not reported and self._on_event is not None:
             self._on_event(self.host, {"event": "lost", "reason": reason})
 
-    # ---- what comes --------------------------------------------------------------------------------------------------
+    # ---- messages ----------------------------------------------------------------------------------------------------
 
-    def _hear(self, line: bytes) -> None:
-        received = self._heard_ns = time.monotonic_ns()
+    def _on_message(self, line: bytes) -> None:
+        received = self._last_message_ns = time.monotonic_ns()
         try:
             message = json.loads(line)
         except (ValueError, RecursionError):
             message = None
         if not isinstance(message, dict):  # python3's own start may print; a message that is lost leaves a gap
-            LOG.error("%s: the injector said what is not a message: %r", self.host, line[:200])
+            LOG.error("%s: the injector sent a line that is not a message: %r", self.host, line[:200])
             return
-        self.boots.put_on_one_scale(message)
-        self.clock.told(message["sent"], received)
-        self.wall_clock.seen(message["sent"], *message["wall"])
+        self.boot_clock.shift_times(message)
+        self.clock.add_message(message["sent"], received)
+        self.wall_clock.add_reading(message["sent"], *message["wall"])
         if "event" in message:  # which may be about a stream
-            self._event(message)
+            self._on_event_message(message)
         elif "stream" in message:
-            self._stream(message)
+            self._on_stream(message)
         elif message.get("id") is None:
             LOG.error("%s: the injector did not understand: %s", self.host, message.get("error"))
         else:
-            self._answered(message, received)
+            self._on_answer(message, received)
 
-    def _stream(self, push: dict[str, Any]) -> None:
+    def _on_stream(self, push: dict[str, Any]) -> None:
         """Raises HostError where lines are missing before these: on a new channel they come again."""
         stream = push["stream"]
         with self._lock:
@@ -456,17 +456,17 @@ class Injector:
             raise HostError(self.host, f"{stream} leaps from {expected} to {push['offset']}")
         # On a new channel the host does not know it; but these lines come after those before them.
         self.lines_window_ns = (max(push.get("since", 0), self.lines_window_ns[0]), push["sent"])
-        self._use(stream, push["lines"])
+        self._deliver(stream, push["lines"])
         with self._lock:
             self._streams[stream] = (path, push["next"])
 
-    def _use(self, stream: str, lines: list[Line]) -> None:
+    def _deliver(self, stream: str, lines: list[Line]) -> None:
         if self._on_lines is not None:
             self._on_lines(self.host, stream, lines)
         with self._lock:
             self.received[stream] = self.received.get(stream, 0) + len(lines)
 
-    def _event(self, event: dict[str, Any]) -> None:
+    def _on_event_message(self, event: dict[str, Any]) -> None:
         missed = event["seq"] - self._next_event
         if missed < 0:
             return
@@ -477,17 +477,17 @@ class Injector:
             self._on_event(self.host, {"event": "missed", "count": missed})
         self._on_event(self.host, event)
 
-    def _answered(self, message: dict[str, Any], received: int) -> None:
+    def _on_answer(self, message: dict[str, Any], received: int) -> None:
         with self._lock:
             pending = self._pending.pop(message["id"], None)
         if pending is None:
             return
-        if pending.sendings == 1:  # of a request sent twice nobody knows which sending was answered
-            still = self.clock.exchange(pending.sent_ns, message["received"], message["sent"], received)
-            if still is not None and self._on_event is not None:
-                self._on_event(self.host, {"event": STOOD_STILL, **still._asdict()})
-        began, error = self._within(pending.sent_ns, message.get("began") or message["received"], received)
-        done, _ = self._within(pending.sent_ns, message.get("done") or message["sent"], received)
+        if pending.attempts == 1:  # of a request sent twice nobody knows which sending was answered
+            stall = self.clock.exchange(pending.sent_ns, message["received"], message["sent"], received)
+            if stall is not None and self._on_event is not None:
+                self._on_event(self.host, {"event": STALLED, **stall._asdict()})
+        began, error = self._to_controller_time(pending.sent_ns, message.get("began") or message["received"], received)
+        done, _ = self._to_controller_time(pending.sent_ns, message.get("done") or message["sent"], received)
         pending.settle(
             Answer(
                 ok=message["ok"],
@@ -501,7 +501,7 @@ class Injector:
             )
         )
 
-    def _within(self, sent: int, host_ns: int, received: int) -> tuple[int, int]:
+    def _to_controller_time(self, sent: int, host_ns: int, received: int) -> tuple[int, int]:
         """Our time of the host's, at which it did what we asked for at `sent`, and its error bound."""
         try:
             return self.clock.to_controller_time(host_ns)

@@ -1,12 +1,12 @@
-"""The injectors of all hosts: started and ended together, kept alive, and given orders that begin at one instant.
+"""The injectors of all hosts: started and ended together, kept alive, and given requests that begin at one instant.
 
     with Injectors(remotes, directory, lease_s=30, on_lines=..., on_event=...) as injectors:
         injectors["n1"].request("start", server={...}).expect()
-        injectors.send_all(orders(resolved, addresses), deadline_s=20)      # on all hosts at one instant
+        injectors.send_all(requests(resolved, addresses), deadline_s=20)      # on all hosts at one instant
 
 One thread, for all hosts, sends the heartbeats that renew the leases and measure the hosts' clocks.  Nothing is added
-per fault.  `send_all` writes every order before the first is sent, and gives all hosts one instant, a few milliseconds
-ahead, at which to begin.
+per fault.  `send_all` writes every request before the first is sent, and gives all hosts one instant, a few
+milliseconds ahead, at which to begin.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from onethrone.harness.hosts.ssh.remote import Remote
 
 LOG = logging.getLogger(__name__)
 
-LOOK_S = 0.5
-"""Seconds between two looks at whether it is over, while hosts wait for an event."""
+POLL_S = 0.5
+"""Seconds between two checks for cancellation, while hosts wait for an event."""
 DISARM_S = 5.0
-"""Maximum seconds for a host to leave off waiting."""
+"""Maximum seconds for a host to stop waiting."""
 AHEAD_MAX_NS = 20_000_000
-"""Maximum time between sending an order to several hosts and the instant at which they begin."""
+"""Maximum time between sending a request to several hosts and the instant at which they begin."""
 
 
 class Injectors(Mapping[str, Injector]):
@@ -61,8 +61,8 @@ class Injectors(Mapping[str, Injector]):
             )
             for name, remote in remotes.items()
         }
-        self._ending = threading.Event()
-        self._heart = threading.Thread(target=self._beat, name="injectors-heartbeat", daemon=True)
+        self._stopping = threading.Event()
+        self._heartbeat = threading.Thread(target=self._send_heartbeats, name="injectors-heartbeat", daemon=True)
 
     def __getitem__(self, host: str) -> Injector:
         return self._injectors[host]
@@ -82,66 +82,68 @@ class Injectors(Mapping[str, Injector]):
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, where: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.shutdown()
 
     def start(self, deadline_s: float = 60.0) -> None:
         """Start the injectors on all hosts.  Raises the first HostError."""
         archive = build("onethrone.nemesis.injector", compiled=True)
-        self._heart.start()  # now: the first host that is ready may be so long before the last one
+        self._heartbeat.start()  # now: the first host that is ready may be so long before the last one
         signals.thread_map(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
 
-    def start_again(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:
-        """Start the injector of a host that has booted anew; see `Injector.start_again`.  Raises HostError."""
-        self._injectors[host].start_again(build("onethrone.nemesis.injector", compiled=True), streams)
+    def restart(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:
+        """Start the injector of a host that has rebooted; see `Injector.restart`.  Raises HostError."""
+        self._injectors[host].restart(build("onethrone.nemesis.injector", compiled=True), streams)
 
     def shutdown(self, deadline_s: float = 30.0) -> dict[str, Answer]:
-        """Undo everything on all hosts, stop the servers and the residents.  Never raises: the answers say.
+        """Undo everything on all hosts, stop the servers and the residents.  Never raises: the answers have the errors.
 
-        An injector that was never heard is not waited for: there is none, or none that could be asked to end.
+        An injector that never answered is not waited for: there is none, or none that could be asked to end.
         """
-        self._ending.set()
-        heard = {host: injector for host, injector in self.items() if injector.clock.known}
-        answers = {host: Answer(False, error="it did not start", host=host) for host in self if host not in heard}
-        ended = signals.thread_map(lambda injector: injector.shutdown(deadline_s), heard.values())
-        answers |= zip(heard, ended, strict=True)
-        if self._heart.ident is not None:
-            self._heart.join(timeout=10)
+        self._stopping.set()
+        started = {host: injector for host, injector in self.items() if injector.clock.known}
+        answers = {host: Answer(False, error="it did not start", host=host) for host in self if host not in started}
+        results = signals.thread_map(lambda injector: injector.shutdown(deadline_s), started.values())
+        answers |= zip(started, results, strict=True)
+        if self._heartbeat.ident is not None:
+            self._heartbeat.join(timeout=10)
         return answers
 
-    def send_all(self, orders: Mapping[str, Mapping[str, Any]], deadline_s: float) -> dict[str, Answer]:
-        """Orders that all begin at one instant.  By host the answer, within `deadline_s` times its slowness."""
+    def send_all(self, requests: Mapping[str, Mapping[str, Any]], deadline_s: float) -> dict[str, Answer]:
+        """Send requests that all begin at one instant.  By host the answer, within `deadline_s` times its slowness."""
         began = time.monotonic()
-        injectors = [self._injectors[host] for host in orders]
+        injectors = [self._injectors[host] for host in requests]
         at_ns = None
         if len(injectors) > 1:
-            way_ns = max(injector.clock.way_ns() for injector in injectors)
+            way_ns = max(injector.clock.one_way_ns() for injector in injectors)
             at_ns = time.monotonic_ns() + min(AHEAD_MAX_NS, 2_000_000 + 500_000 * len(injectors) + 2 * way_ns)
-        sent = [(injector, injector.prepare(orders[injector.host], at_ns)) for injector in injectors]
+        sent = [(injector, injector.prepare(requests[injector.host], at_ns)) for injector in injectors]
         for injector, pending in sent:
             injector.send(pending)
-        return {one.host: one.wait(pending, began + deadline_s * one.slowness) for one, pending in sent}
+        return {
+            injector.host: injector.wait(pending, began + deadline_s * injector.slowness) for injector, pending in sent
+        }
 
     def send_armed(
-        self, orders: Mapping[str, Mapping[str, Any]], deadline_s: float, over: threading.Event
+        self, requests: Mapping[str, Mapping[str, Any]], deadline_s: float, cancelled: threading.Event
     ) -> dict[str, Answer]:
-        """Each host its order, which waits for an event (`when`).  By host the answer.
+        """Send each host its request, which waits for an event (`when`).  By host the answer.
 
-        When one of them has done it, or `over` is set, the others are disarmed.
+        When one of them has done it, or `cancelled` is set, the others are disarmed.
         """
-        until, news = time.monotonic() + deadline_s, threading.Event()
-        sent = {host: self._injectors[host].prepare(order) for host, order in orders.items()}
+        until, any_answered = time.monotonic() + deadline_s, threading.Event()
+        sent = {host: self._injectors[host].prepare(request) for host, request in requests.items()}
         for host, pending in sent.items():
-            pending.news = news
+            pending.any_answered = any_answered
             self._injectors[host].send(pending)
-        while not over.is_set() and time.monotonic() < until:
+        while not cancelled.is_set() and time.monotonic() < until:
             answers = [pending.answer for pending in sent.values()]
             if None not in answers or any(answer.ok for answer in answers if answer is not None):
                 break
-            news.wait(LOOK_S)
-            news.clear()
-        waiting = {host: {"do": "disarm", "fault": orders[host]["fault"]} for host in sent if not sent[host].answer}
+            any_answered.wait(POLL_S)
+            any_answered.clear()
+        waiting = {host: {"do": "disarm", "fault": requests[host]["fault"]} for host in sent if not sent[host].answer}
         self.send_all(waiting, DISARM_S)
         until = time.monotonic() + DISARM_S * max(injector.slowness for injector in self.values())
         return {host: self._injectors[host].wait(pending, until) for host, pending in sent.items()}
@@ -150,8 +152,8 @@ class Injectors(Mapping[str, Injector]):
         """The same request to all hosts."""
         return self.send_all({host: {"do": do, **fields} for host in self}, deadline_s)
 
-    def _beat(self) -> None:
-        while not self._ending.wait(self._heartbeat_s):
+    def _send_heartbeats(self) -> None:
+        while not self._stopping.wait(self._heartbeat_s):
             for injector in self._injectors.values():
                 try:
                     injector.ping()

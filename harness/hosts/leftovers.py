@@ -21,18 +21,18 @@ def clean(remote: Remote, directory: str, *, force: bool = False) -> Mapping[str
     Returns, by name, those that are `gone`, `live`, perhaps `needed`, or `stuck`, and why.  Raises HostError.
     """
     remote.measure()
-    own = f"clean-{secrets.token_hex(4)}"
-    folder = SharedFolder(remote, privilege_of(remote), f"{directory}/{own}", deadline_s=DEADLINE_S)
+    name = f"clean-{secrets.token_hex(4)}"
+    folder = SharedFolder(remote, privilege_of(remote), f"{directory}/{name}", deadline_s=DEADLINE_S)
     try:
         folder.make()
         remote.put(archive.build("onethrone.nemesis.injector", compiled=True), f"{folder.path}/{ARCHIVE}")
         # Not in a folder like those of runs, or it would remove itself.
         folder.run('rmdir "$1/injector"')
         options = f"--slowness {remote.slowness:g}{' --force' if force else ''}"
-        said = folder.run(f'python3 "$1/{ARCHIVE}" clean --dir "$(dirname -- "$1")" {options}')
-        found: dict[str, dict[str, str]] = json.loads(said.splitlines()[-1])
+        output = folder.run(f'python3 "$1/{ARCHIVE}" clean --dir "$(dirname -- "$1")" {options}')
+        outcome: dict[str, dict[str, str]] = json.loads(output.splitlines()[-1])
     except (ValueError, LookupError, TypeError) as error:
-        raise HostError(remote.name, f"what it answered cannot be read: {error}") from None
+        raise HostError(remote.name, f"its answer cannot be read: {error}") from None
     finally:
         folder.remove()
-    return found
+    return outcome

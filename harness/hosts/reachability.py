@@ -13,8 +13,8 @@ The candidates of a host are, where there is more than one rule, those of the fi
 4.  its own addresses, first the one that OpenSSH connects to (`HostName`).  An address that two hosts have is nobody's.
 
     found = look(remotes, hosts, ports, network="10.99.0.0/24")
-    found.addresses["n1"]        # ("10.99.0.1", "192.168.7.31")
-    found.problems               # ("n1 cannot reach n3 at 10.99.0.3 port 3888: no route to host",)
+    result.addresses["n1"]        # ("10.99.0.1", "192.168.7.31")
+    result.problems               # ("n1 cannot reach n3 at 10.99.0.3 port 3888: no route to host",)
 
 What is tried leaves nothing on a host, and takes some seconds at most where packets vanish.
 """
@@ -38,7 +38,7 @@ from onethrone.harness import HostError, UnusableHosts, UsageError
 from onethrone.harness.common import signals
 from onethrone.harness.hosts import reachability_on_host
 from onethrone.harness.hosts.provision.base import Hosts
-from onethrone.harness.hosts.ssh.config import ask
+from onethrone.harness.hosts.ssh.config import read_settings
 from onethrone.harness.hosts.ssh.process import RemoteProcess
 from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 from onethrone.harness.systems.base import ServerPort
@@ -50,19 +50,19 @@ SPARE_S = 20.0
 """For a slow host, beyond what all tries take."""
 CANDIDATES_MAX = 8
 """Maximum number of a host's addresses that are tried."""
-SAID_BYTES_MAX = 200
+ANSWER_SHOWN_BYTES = 200
 """Maximum number of bytes that are shown of an answer that cannot be read."""
 SHOWN_MAX = 40
 """Maximum number of problems that are listed."""
 
 ANY = "0.0.0.0"
 
-NAME_THEM = (
+NAME_ADDRESSES = (
     "Name the addresses by which the hosts reach each other in a plan: "
     '[hosts] network = "10.99.0.0/24", or one for each host, as in addresses = { n1 = "10.99.0.1" }.'
 )
-OPEN_THEM = "Open these ports between the hosts (firewall, security group), or choose another network in the plan."
-FREE_THEM = "End what listens there (`ss -lntup` on the host shows it), or give the system other ports."
+OPEN_PORTS = "Open these ports between the hosts (firewall, security group), or choose another network in the plan."
+FREE_PORTS = "End what listens there (`ss -lntup` on the host shows it), or give the system other ports."
 
 INSTALL_IP = "Install iproute2 on the host (Debian: apt-get install iproute2)."
 
@@ -96,10 +96,10 @@ class Reachability:
     def render(self) -> str:
         """What was found, as text."""
         if not self.problems:
-            where = ", ".join(f"{name} at {of_host[0]}" for name, of_host in self.addresses.items())
+            where = ", ".join(f"{name} at {addresses[0]}" for name, addresses in self.addresses.items())
             if len(self.addresses) < 2:
-                alone = f"{where} is the only usable host" if where else "no host is usable"
-                return f"between the hosts: not checked\n  {alone}"
+                unique = f"{where} is the only usable host" if where else "no host is usable"
+                return f"between the hosts: not checked\n  {unique}"
             return f"between the hosts: fine\n  fine      these reach each other: {where}"
         lines = [f"  unusable  {sentence}" for sentence in self.shown()]
         return "\n".join(
@@ -128,13 +128,13 @@ def probe(
     own: dict[str, tuple[str, ...]] = {}
     problems: list[ReachabilityProblem] = []
 
-    def ask(name: str) -> None:
+    def collect_addresses(name: str) -> None:
         try:
             own[name] = own_addresses(remotes[name])
         except UNREACHABLE as error:
             problems.append(_not_tried(name, error))
 
-    _on_all(ask, remotes)
+    _on_all(collect_addresses, remotes)
     if problems:
         return Reachability({}, tuple(sorted(problems)))
     own = {name: own[name] for name in remotes}  # which answered in any order
@@ -142,10 +142,10 @@ def probe(
     given = {name: str(ipaddress.ip_address(address)) for name, address in (given or {}).items()}
     for name in remotes:
         options[name], why = _candidates(name, own, hosts, network, given)
-        problems += [ReachabilityProblem(why, name, NAME_THEM)] if why else []
+        problems += [ReachabilityProblem(why, name, NAME_ADDRESSES)] if why else []
     if problems:
         return Reachability({}, tuple(problems))
-    return _chosen(own, _Trial(remotes, options, ports, privilege))
+    return _choose_addresses(own, _ConnectivityTest(remotes, options, ports, privilege))
 
 
 def recheck(
@@ -156,7 +156,7 @@ def recheck(
 ) -> Reachability:
     """Try the addresses that were found once more; the servers have to be stopped, so that their ports are free."""
     options = {name: addresses[name][:1] for name in remotes}
-    return _chosen(addresses, _Trial(remotes, options, ports, privilege))
+    return _choose_addresses(addresses, _ConnectivityTest(remotes, options, ports, privilege))
 
 
 # ---- addresses -------------------------------------------------------------------------------------------------------
@@ -164,45 +164,51 @@ def recheck(
 
 def own_addresses(remote: Remote) -> tuple[str, ...]:
     """The addresses of the host that another one might reach; those that soon change come last.  Raises HostError."""
-    done = remote.run("PATH=$PATH:/usr/sbin:/sbin ip -json address show up", check=False, idempotent=True)
+    result = remote.run("PATH=$PATH:/usr/sbin:/sbin ip -json address show up", check=False, idempotent=True)
     try:
-        entries = [entry for device in json.loads(done.stdout) for entry in device.get("addr_info", ())]
-        found = [
+        entries = [entry for device in json.loads(result.stdout) for entry in device.get("addr_info", ())]
+        ranked = [
             (bool(entry.get("temporary") or entry.get("deprecated")), str(ipaddress.ip_address(entry["local"])))
             for entry in entries
             if entry.get("scope") == "global" and not ipaddress.ip_address(entry["local"]).is_loopback
         ]
     except (ValueError, KeyError, TypeError, AttributeError):
-        said = (done.stderr or done.stdout)[:2000].decode(errors="replace").strip()
+        reply = (result.stderr or result.stdout)[:2000].decode(errors="replace").strip()
         what = "`ip -json address show up` did not list its addresses"
-        raise HostError(remote.name, what, output=said, remedy=INSTALL_IP) from None
-    return tuple(address for _, address in sorted(found, key=lambda one: one[0]))
+        raise HostError(remote.name, what, output=reply, remedy=INSTALL_IP) from None
+    return tuple(address for _, address in sorted(ranked, key=lambda entry: entry[0]))
 
 
 def _candidates(
     name: str, own: Mapping[str, Sequence[str]], hosts: Hosts, network: str, given: Mapping[str, str]
 ) -> tuple[tuple[str, ...], str]:
     """The host's candidates, or none and the reason."""
-    mine = list(own[name])
-    has = f"it has {join_names(mine)}" if mine else "it has none that another host could reach"
+    addresses = list(own[name])
+    summary = f"it has {join_names(addresses)}" if addresses else "it has none that another host could reach"
     if name in given:
         within = [given[name]]
-        if given[name] not in mine:
-            return (), f"{name} does not have the address {given[name]}, which the plan gives it; {has}"
+        if given[name] not in addresses:
+            return (), f"{name} does not have the address {given[name]}, which the plan gives it; {summary}"
     elif network:
-        within = [one for one in mine if ipaddress.ip_address(one) in ipaddress.ip_network(network, strict=False)]
+        within = [
+            candidate
+            for candidate in addresses
+            if ipaddress.ip_address(candidate) in ipaddress.ip_network(network, strict=False)
+        ]
         if not within:
-            return (), f"{name} has no address in the network {network}; {has}"
+            return (), f"{name} has no address in the network {network}; {summary}"
     elif name in hosts.addresses:
         return (hosts.addresses[name],), ""
     else:
-        within = mine
-    alone = [one for one in within if not _owners(one, own, name)]
-    if not alone:
-        why = [f"{one} is also that of {join_names(_owners(one, own, name))}" for one in within]
-        return (), f"{name} has no address of its own: {'; '.join(why) or has}"
-    known = _resolved(ask(name, hosts.ssh_config)["hostname"][0])
-    ordered = sorted(alone, key=lambda one: (one not in known, ":" in one, alone.index(one)))
+        within = addresses
+    unique = [candidate for candidate in within if not _owners(candidate, own, name)]
+    if not unique:
+        why = [f"{candidate} is also that of {join_names(_owners(candidate, own, name))}" for candidate in within]
+        return (), f"{name} has no address of its own: {'; '.join(why) or summary}"
+    ssh_addresses = _resolved(read_settings(name, hosts.ssh_config)["hostname"][0])
+    ordered = sorted(
+        unique, key=lambda candidate: (candidate not in ssh_addresses, ":" in candidate, unique.index(candidate))
+    )
     return tuple(ordered[:CANDIDATES_MAX]), ""
 
 
@@ -220,10 +226,10 @@ def _resolved(hostname: str) -> set[str]:
 # ---- trying ----------------------------------------------------------------------------------------------------------
 
 
-class _Trial:
-    """Listens at every candidate of every host, and connects from every other; keeps what speaks against each.
+class _ConnectivityTest:
+    """Listens at every candidate of every host, and connects from every other; keeps the problems of each.
 
-    `against`: by host and candidate.  `anyway`: what speaks against a host whatever its address is.
+    `problems_by_address`: by host and candidate.  `host_problems`: those that a host has at any address.
     """
 
     def __init__(
@@ -233,16 +239,17 @@ class _Trial:
         ports: Sequence[ServerPort],
         privilege: Mapping[str, str],
     ) -> None:
-        self.against: dict[str, dict[str, list[ReachabilityProblem]]] = {
+        self.problems_by_address: dict[str, dict[str, list[ReachabilityProblem]]] = {
             name: {address: [] for address in options[name]} for name in remotes
         }
-        self.anyway: list[ReachabilityProblem] = []
+        self.host_problems: list[ReachabilityProblem] = []
         self._tokens = {name: secrets.token_hex(8) for name in remotes}
         self._free = {
-            name: [_Spot(name, _any_of(options[name]), port) for port in ports if not port.peers] for name in remotes
+            name: [_Listener(name, _any_of(options[name]), port) for port in ports if not port.peers]
+            for name in remotes
         }
-        self._spots = {
-            name: [_Spot(name, address, port) for address in options[name] for port in ports if port.peers]
+        self._listeners = {
+            name: [_Listener(name, address, port) for address in options[name] for port in ports if port.peers]
             for name in remotes
         }
         rounds = -(-len(remotes) * len(ports) // reachability_on_host.AT_ONCE)
@@ -254,88 +261,97 @@ class _Trial:
         """That of the slowest host, for which all others wait."""
         ranks = max(map(len, options.values()), default=0)
         with contextlib.ExitStack() as stack:
-            life_s = LISTEN_S + ranks * self._reach_s + SPARE_S
-            self._programs = {
-                name: stack.enter_context(contextlib.closing(_Program(remote, privilege[name], life_s, self._slowness)))
+            lifetime_s = LISTEN_S + ranks * self._reach_s + SPARE_S
+            self._probes = {
+                name: stack.enter_context(
+                    contextlib.closing(_Probe(remote, privilege[name], lifetime_s, self._slowness))
+                )
                 for name, remote in remotes.items()
                 if ports
             }
             listening = self._listen()
             for rank in range(ranks):
-                self._connect({name: self._next(spots, options[name], rank) for name, spots in listening.items()})
+                self._connect(
+                    {name: self._next(listeners, options[name], rank) for name, listeners in listening.items()}
+                )
 
-    def _next(self, spots: Sequence[_Spot], addresses: Sequence[str], rank: int) -> list[_Spot]:
-        """Of these, the spots at the address of this rank, if there is something against all that come before it."""
-        if not all(self.against[spot.host][address] for spot in spots[:1] for address in addresses[:rank]):
+    def _next(self, listeners: Sequence[_Listener], addresses: Sequence[str], rank: int) -> list[_Listener]:
+        """Of these, the listeners at the address of this rank, if all addresses before it have problems."""
+        if not all(
+            self.problems_by_address[listener.host][address]
+            for listener in listeners[:1]
+            for address in addresses[:rank]
+        ):
             return []
-        return [spot for spot in spots if spot.address in addresses[rank : rank + 1]]
+        return [listener for listener in listeners if listener.address in addresses[rank : rank + 1]]
 
-    def _listen(self) -> dict[str, list[_Spot]]:
+    def _listen(self) -> dict[str, list[_Listener]]:
         """By host that answered: where it listens."""
-        questions = {
+        requests = {
             name: {
                 "token": self._tokens[name],
-                "listen": [spot.to_json() for spot in self._spots[name]],
-                "free": [spot.to_json() for spot in self._free[name]],
+                "listen": [listener.to_json() for listener in self._listeners[name]],
+                "free": [listener.to_json() for listener in self._free[name]],
             }
-            for name in self._programs
+            for name in self._probes
         }
         listening = {}
-        for name, said in self._ask(LISTEN_S, questions).items():
-            codes = dict(zip(self._spots[name], said["listen"], strict=True))
-            listening[name] = [spot for spot, code in codes.items() if not code]
-            for spot, code in codes.items():
+        for name, reply in self._request_all(LISTEN_S, requests).items():
+            codes = dict(zip(self._listeners[name], reply["listen"], strict=True))
+            listening[name] = [listener for listener, code in codes.items() if not code]
+            for listener, code in codes.items():
                 if code:
-                    self.against[name][spot.address].append(_cannot_listen(spot, code))
-            for spot, code in zip(self._free[name], said["free"], strict=True):
+                    self.problems_by_address[name][listener.address].append(_cannot_listen(listener, code))
+            for listener, code in zip(self._free[name], reply["free"], strict=True):
                 if code:
-                    self.anyway.append(_cannot_listen(spot, code))
+                    self.host_problems.append(_cannot_listen(listener, code))
         return listening
 
-    def _connect(self, listening: Mapping[str, Sequence[_Spot]]) -> None:
+    def _connect(self, listening: Mapping[str, Sequence[_Listener]]) -> None:
         """From each host that answered to wherever another one listens."""
-        asked = {
-            name: [spot for other in listening if other != name for spot in listening[other]] for name in listening
+        targets = {
+            name: [listener for other in listening if other != name for listener in listening[other]]
+            for name in listening
         }
-        questions = {
-            name: {"reach": [[*spot.to_json(), self._tokens[spot.host]] for spot in spots]}
-            for name, spots in asked.items()
-            if spots
+        requests = {
+            name: {"reach": [[*listener.to_json(), self._tokens[listener.host]] for listener in listeners]}
+            for name, listeners in targets.items()
+            if listeners
         }
-        of_token = {token: name for name, token in self._tokens.items()}
-        for name, said in self._ask(self._reach_s, questions).items():
+        host_by_token = {token: name for name, token in self._tokens.items()}
+        for name, reply in self._request_all(self._reach_s, requests).items():
             failed: dict[tuple[str, str], dict[str, list[ServerPort]]] = {}
             taken: set[tuple[str, str]] = set()  # where somebody else answered
-            for spot, (token, error) in zip(asked[name], said["reach"], strict=True):
-                if token == self._tokens[spot.host]:
+            for listener, (token, error) in zip(targets[name], reply["reach"], strict=True):
+                if token == self._tokens[listener.host]:
                     continue
                 if token:
-                    taken.add((spot.host, spot.address))
-                who = of_token.get(token, "something else")
-                why = f"{who}{' itself' if who == name else ''} answered" if token else error
-                failed.setdefault((spot.host, spot.address), {}).setdefault(why, []).append(spot.port)
+                    taken.add((listener.host, listener.address))
+                responder = host_by_token.get(token, "something else")
+                why = f"{responder}{' itself' if responder == name else ''} answered" if token else error
+                failed.setdefault((listener.host, listener.address), {}).setdefault(why, []).append(listener.port)
             for (host, address), reasons in failed.items():
-                words = ", ".join(f"{_words(ports)}: {why}" for why, ports in reasons.items())
-                remedy = NAME_THEM if (host, address) in taken else OPEN_THEM
-                sentence = f"{name} cannot reach {host} at {address} {words}"
-                self.against[host][address].append(ReachabilityProblem(sentence, host, remedy))
+                details = ", ".join(f"{_describe_ports(ports)}: {why}" for why, ports in reasons.items())
+                remedy = NAME_ADDRESSES if (host, address) in taken else OPEN_PORTS
+                sentence = f"{name} cannot reach {host} at {address} {details}"
+                self.problems_by_address[host][address].append(ReachabilityProblem(sentence, host, remedy))
 
-    def _ask(self, deadline_s: float, questions: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    def _request_all(self, deadline_s: float, requests: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
         """What each host answers; one that gives no answer has a problem, and is left out."""
         answers: dict[str, dict[str, Any]] = {}
 
-        def ask(name: str) -> None:
+        def send(name: str) -> None:
             try:
-                answers[name] = self._programs[name].ask(questions[name], deadline_s * self._slowness)
+                answers[name] = self._probes[name].request(requests[name], deadline_s * self._slowness)
             except UNREACHABLE as error:
-                self.anyway.append(_not_tried(name, error))
+                self.host_problems.append(_not_tried(name, error))
 
-        _on_all(ask, questions)
-        return {name: answers[name] for name in questions if name in answers}
+        _on_all(send, requests)
+        return {name: answers[name] for name in requests if name in answers}
 
 
 @dataclass(frozen=True)
-class _Spot:
+class _Listener:
     """A port at an address of a host."""
 
     host: str
@@ -346,16 +362,16 @@ class _Spot:
         return [self.port.protocol, self.address, self.port.number]
 
 
-def _chosen(own: Mapping[str, Sequence[str]], trial: _Trial) -> Reachability:
-    """For each host the first address that nothing speaks against; if there is none, what speaks against the first."""
-    problems = list(trial.anyway)
+def _choose_addresses(own: Mapping[str, Sequence[str]], test: _ConnectivityTest) -> Reachability:
+    """For each host the first address without problems; if there is none, the problems of the first."""
+    problems = list(test.host_problems)
     addresses = {}
-    for name, options in trial.against.items():
-        first = next((one for one, against in options.items() if not against), None)
+    for name, options in test.problems_by_address.items():
+        first = next((candidate for candidate, address_problems in options.items() if not address_problems), None)
         if first is None:
             first = next(iter(options))
             problems += options[first]
-        others = [one for one in own[name] if one != first and not _owners(one, own, name)]
+        others = [candidate for candidate in own[name] if candidate != first and not _owners(candidate, own, name)]
         addresses[name] = (first, *others)
     return Reachability(addresses, tuple(sorted(problems)))
 
@@ -373,48 +389,60 @@ def _not_tried(name: str, error: HostError | UsageError) -> ReachabilityProblem:
     return ReachabilityProblem(f"{name} could not be tried: {why}", name, error.remedy)
 
 
-def _cannot_listen(spot: _Spot, code: int) -> ReachabilityProblem:
-    where = "" if spot.address == ANY else f" at {spot.address}"
+def _cannot_listen(listener: _Listener, code: int) -> ReachabilityProblem:
+    where = "" if listener.address == ANY else f" at {listener.address}"
     if code == errno.EADDRINUSE:
-        return ReachabilityProblem(f"{_words([spot.port])} of {spot.host} is in use{where}", spot.host, FREE_THEM)
+        return ReachabilityProblem(
+            f"{_describe_ports([listener.port])} of {listener.host} is in use{where}", listener.host, FREE_PORTS
+        )
     why = os.strerror(code).lower() if code > 0 else "it is not an address"
     return ReachabilityProblem(
-        f"{spot.host} cannot listen{where} on {_words([spot.port])}: {why}", spot.host, NAME_THEM
+        f"{listener.host} cannot listen{where} on {_describe_ports([listener.port])}: {why}",
+        listener.host,
+        NAME_ADDRESSES,
     )
 
 
-def _words(ports: Sequence[ServerPort]) -> str:
-    words = [f"{port.number}{'' if port.protocol == 'tcp' else f'/{port.protocol}'}" for port in ports]
-    return f"{'port' if len(words) == 1 else 'ports'} {join_names(words)}"
+def _describe_ports(ports: Sequence[ServerPort]) -> str:
+    numbers = [f"{port.number}{'' if port.protocol == 'tcp' else f'/{port.protocol}'}" for port in ports]
+    return f"{'port' if len(numbers) == 1 else 'ports'} {join_names(numbers)}"
 
 
 # ---- the program on the host -----------------------------------------------------------------------------------------
 
 
-class _Program:
+class _Probe:
     """`reach_on_host` on one host."""
 
-    def __init__(self, remote: Remote, privilege: str, life_s: float, slowness: float) -> None:
+    def __init__(self, remote: Remote, privilege: str, lifetime_s: float, slowness: float) -> None:
         self._remote = remote
         source = Path(reachability_on_host.__file__).read_text(encoding="utf-8")
-        words = ["env", f"ONETHRONE_SLOWNESS={slowness:g}", "python3", "-u", "-c", source, f"{life_s * slowness:.0f}"]
-        self._command = privilege + shlex.join(words)
+        argv = [
+            "env",
+            f"ONETHRONE_SLOWNESS={slowness:g}",
+            "python3",
+            "-u",
+            "-c",
+            source,
+            f"{lifetime_s * slowness:.0f}",
+        ]
+        self._command = privilege + shlex.join(argv)
         self._process: RemoteProcess | None = None
 
-    def ask(self, question: dict[str, Any], deadline_s: float) -> dict[str, Any]:
+    def request(self, request: dict[str, Any], deadline_s: float) -> dict[str, Any]:
         """What it answers.  Raises HostError."""
         if self._process is None:
             self._process = self._remote.spawn(self._command, deadline_s=deadline_s / 2)
-        self._process.send_line(json.dumps(question).encode())
+        self._process.send_line(json.dumps(request).encode())
         line = self._process.read_line(deadline_s)
         if line is None:
             raise HostError(self._remote.name, "the probe ended early", output=self._process.stderr)
         try:
-            said: dict[str, Any] = json.loads(line)
+            reply: dict[str, Any] = json.loads(line)
         except ValueError:
-            shown = line[:SAID_BYTES_MAX].decode(errors="replace")
+            shown = line[:ANSWER_SHOWN_BYTES].decode(errors="replace")
             raise HostError(self._remote.name, "the probe's answer cannot be read", output=shown) from None
-        return said
+        return reply
 
     def close(self) -> None:
         if self._process is not None:

@@ -34,7 +34,7 @@ TRIES = 3
 PAUSE_S = 0.1
 """Seconds between two tries."""
 AT_ONCE = 16
-"""Maximum number of places that a host connects to at a time."""
+"""Maximum number of endpoints that a host connects to at a time."""
 BACKLOG = 128
 TOKEN_MAX_BYTES = 64
 TIMED_OUT = "timed out"
@@ -42,23 +42,23 @@ TIMED_OUT = "timed out"
 
 def listener(protocol: str, address: str, port: int) -> socket.socket:
     """A socket that listens there.  Raises OSError."""
-    made = new(protocol, address)
+    sock = new_socket(protocol, address)
     try:
-        if made.type == socket.SOCK_STREAM:
-            made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as servers do: a closed connection may linger
-        if made.family == socket.AF_INET6:
-            made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        made.bind((address, port))
-        if made.type == socket.SOCK_STREAM:
-            made.listen(BACKLOG)
-        made.setblocking(False)
+        if sock.type == socket.SOCK_STREAM:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as servers do: a closed connection may linger
+        if sock.family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        sock.bind((address, port))
+        if sock.type == socket.SOCK_STREAM:
+            sock.listen(BACKLOG)
+        sock.setblocking(False)
     except OSError:
-        made.close()
+        sock.close()
         raise
-    return made
+    return sock
 
 
-def new(protocol: str, address: str) -> socket.socket:
+def new_socket(protocol: str, address: str) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     return socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM)
 
@@ -70,14 +70,14 @@ def answer(listeners: list[socket.socket], token: bytes) -> None:
             selector.register(listening, selectors.EVENT_READ, listening)
         while True:
             for key, _ in selector.select():
-                one: socket.socket = key.data
+                ready: socket.socket = key.data
                 with contextlib.suppress(OSError):  # the caller is gone, and tries again if it wants to know
-                    if one.type == socket.SOCK_STREAM:
-                        with one.accept()[0] as connection:
+                    if ready.type == socket.SOCK_STREAM:
+                        with ready.accept()[0] as connection:
                             connection.settimeout(TRY_S)
                             connection.sendall(token)
                     else:
-                        one.sendto(token, one.recvfrom(TOKEN_MAX_BYTES)[1])
+                        ready.sendto(token, ready.recvfrom(TOKEN_MAX_BYTES)[1])
 
 
 def reach(target: tuple[str, str, int, str]) -> tuple[str, str]:
@@ -86,35 +86,35 @@ def reach(target: tuple[str, str, int, str]) -> tuple[str, str]:
     reason = ""
     for number in range(TRIES):
         time.sleep(PAUSE_S if number else 0)
-        came, why = reach_once(protocol, address, port)
-        if came == expected:
-            return came, ""
-        if not reason or reason == TIMED_OUT:  # a firewall limits how often it says no, and then says nothing
+        token_received, why = reach_once(protocol, address, port)
+        if token_received == expected:
+            return token_received, ""
+        if not reason or reason == TIMED_OUT:  # a firewall limits how often it rejects, and then drops
             reason = why
-    return came, "" if came else reason
+    return token_received, "" if token_received else reason
 
 
 def reach_once(protocol: str, address: str, port: int) -> tuple[str, str]:
     connected = False
     try:
-        with new(protocol, address) as connection:
+        with new_socket(protocol, address) as connection:
             connection.settimeout(TRY_S)
             connection.connect((address, port))
             connected = protocol == "tcp"
             if not connected:
                 connection.send(b"?")
-            came = connection.recv(TOKEN_MAX_BYTES).decode("ascii", "replace")
-            return came, "" if came else "connected, but nothing was sent back"
+            token_received = connection.recv(TOKEN_MAX_BYTES).decode("ascii", "replace")
+            return token_received, "" if token_received else "connected, but nothing was sent back"
     except socket.timeout:
         return "", "connected, but nothing was sent back" if connected else TIMED_OUT
     except OSError as error:
         return "", os.strerror(error.errno).lower() if error.errno else str(error)
 
 
-def errno_of(place: list[Any], kept: list[socket.socket]) -> int:
-    """0 if it can listen there: the socket is then among those kept."""
+def errno_of(endpoint: list[Any], sockets: list[socket.socket]) -> int:
+    """0 if it can listen there: the socket is then appended to `sockets`."""
     try:
-        kept.append(listener(*place))
+        sockets.append(listener(*endpoint))
     except OSError as error:
         return error.errno or -1
     return 0
@@ -123,23 +123,23 @@ def errno_of(place: list[Any], kept: list[socket.socket]) -> int:
 def main() -> None:
     signal.alarm(int(sys.argv[1]))
 
-    def say(**what: Any) -> None:
-        print(json.dumps(what), flush=True)
+    def reply(**fields: Any) -> None:
+        print(json.dumps(fields), flush=True)
 
     for line in iter(sys.stdin.readline, ""):
-        asked = json.loads(line)
-        if "reach" in asked:
+        request = json.loads(line)
+        if "reach" in request:
             with ThreadPoolExecutor(AT_ONCE) as pool:
-                say(reach=list(pool.map(reach, asked["reach"])))
+                reply(reach=list(pool.map(reach, request["reach"])))
         else:
             listeners: list[socket.socket] = []
             tried: list[socket.socket] = []
-            errors = [errno_of(place, listeners) for place in asked["listen"]]
-            free = [errno_of(place, tried) for place in asked["free"]]
-            for one in tried:
-                one.close()
-            threading.Thread(target=answer, args=(listeners, asked["token"].encode()), daemon=True).start()
-            say(listen=errors, free=free)
+            errors = [errno_of(endpoint, listeners) for endpoint in request["listen"]]
+            free = [errno_of(endpoint, tried) for endpoint in request["free"]]
+            for ready in tried:
+                ready.close()
+            threading.Thread(target=answer, args=(listeners, request["token"].encode()), daemon=True).start()
+            reply(listen=errors, free=free)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Hosts that boot in the middle of a run.
 
-Their monotonic clock begins anew, their kernel has another id, and of what was not synced there is nothing, or a part.
+Their monotonic clock restarts, their kernel has a new boot id, and data that was not synced is partly or wholly lost.
 """
 
 from __future__ import annotations
@@ -16,55 +16,55 @@ from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 
 DEADLINE_S = 600.0
 """Maximum seconds for a host to boot.  Without KVM a virtual machine takes minutes on a busy machine."""
-BETWEEN_NS = 1_000_000_000
-"""What the clock is taken to go on by from a host's last word before a boot to its first one after it."""
+BOOT_GAP_NS = 1_000_000_000
+"""The time that is assumed between a host's last message before a boot and its first one after it."""
 
-END_BYTES = 4 << 20
+TAIL_BYTES = 4 << 20
 """Maximum number of bytes of each log that are saved from a power cut.  The kernel writes what is older than 30 s."""
 
-_TIMES = ("sent", "received", "began", "done", "since", "host_time")
+_TIME_FIELDS = ("sent", "received", "began", "done", "since", "host_time")
 """The fields of an injector's message that are times of its host's monotonic clock."""
 
 
-class Boots:
-    """Makes one clock of those of a host's boots: it never goes back, as the order of the host's reports needs it."""
+class BootClock:
+    """Joins the monotonic clocks of a host's boots into one that never goes back, so that its reports stay in order."""
 
     def __init__(self) -> None:
         self.shift_ns = 0
         """What is added to the times of the present boot."""
         self._last = 0
-        self._is_new = False
+        self._rebooted = False
 
     def booted(self) -> None:
         """The next message is the first one of another boot."""
-        self._is_new = True
+        self._rebooted = True
 
-    def put_on_one_scale(self, message: dict[str, Any]) -> None:
-        """Change the times of an injector's message."""
-        if self._is_new:
-            self._is_new = False
-            self.shift_ns = max(0, self._last + BETWEEN_NS - message["sent"])
+    def shift_times(self, message: dict[str, Any]) -> None:
+        """Shift the times in an injector's message, in place."""
+        if self._rebooted:
+            self._rebooted = False
+            self.shift_ns = max(0, self._last + BOOT_GAP_NS - message["sent"])
         if self.shift_ns:
-            message.update({name: message[name] + self.shift_ns for name in _TIMES if message.get(name)})
+            message.update({name: message[name] + self.shift_ns for name in _TIME_FIELDS if message.get(name)})
             message["wall"] = [ahead - self.shift_ns for ahead in message["wall"]]
         self._last = message["sent"]
 
 
 def boot_id(remote: Remote) -> str:
-    """The id of the kernel's present life.  Raises HostError."""
+    """The id of the host's current boot.  Raises HostError."""
     return remote.run("cat /proc/sys/kernel/random/boot_id", idempotent=True).text
 
 
-def ends_of(folder: SharedFolder, logs: Sequence[str]) -> str:
-    """The ends of these files in the folder, which `await_boot` puts back.  Raises HostError.
+def save_log_tails(folder: SharedFolder, logs: Sequence[str]) -> str:
+    """The tails of these files in the folder, which `await_boot` puts back.  Raises HostError.
 
     To sync them instead would save some of what the server has failed to sync, too, and hide its bug.
     """
-    return folder.run(f'cd "$1" && {shlex.join(["python3", "-c", _ENDS, str(END_BYTES), *logs])}')
+    return folder.run(f'cd "$1" && {shlex.join(["python3", "-c", _SAVE_TAILS, str(TAIL_BYTES), *logs])}')
 
 
-def await_boot(remote: Remote, folder: SharedFolder, path: str, ends: str = "") -> tuple[int, int]:
-    """Wait until the host can be used again, put `ends` back, and cut the file at `path` after its last whole line.
+def await_boot(remote: Remote, folder: SharedFolder, path: str, tails: str = "") -> tuple[int, int]:
+    """Wait until the host can be used again, put `tails` back, and cut the file at `path` after its last whole line.
 
     Returns how many lines the file still has, and their bytes.  Raises HostError.
     """
@@ -73,7 +73,9 @@ def await_boot(remote: Remote, folder: SharedFolder, path: str, ends: str = "") 
         try:
             remote.reconnect()
             folder.make()
-            lines, size = folder.run(f"python3 -c {shlex.quote(_CUT)} {shlex.quote(path)}", ends.encode()).split()
+            lines, size = folder.run(
+                f"python3 -c {shlex.quote(_RESTORE_TAILS)} {shlex.quote(path)}", tails.encode()
+            ).split()
             return int(lines), int(size)
         except UNREACHABLE as error:
             if time.monotonic() > until:
@@ -82,7 +84,7 @@ def await_boot(remote: Remote, folder: SharedFolder, path: str, ends: str = "") 
 
 
 # A link may lead to a file of somebody else's.
-_ENDS = """
+_SAVE_TAILS = """
 import binascii, os, sys, zlib
 for path in map(os.path.abspath, sys.argv[2:]):
     if os.path.isfile(path) and os.path.realpath(path) == path:
@@ -91,7 +93,7 @@ for path in map(os.path.abspath, sys.argv[2:]):
             print(at, binascii.b2a_base64(zlib.compress(file.read(), 1), newline=False).decode(), path)
 """
 # A journal that is older than the boot tells its server that the disk may have changed (`node.agent.journal`).
-_CUT = """
+_RESTORE_TAILS = """
 import binascii, os, sys, zlib
 for line in sys.stdin.read().splitlines():
     at, end, path = line.split(" ", 2)

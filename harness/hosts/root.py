@@ -1,7 +1,7 @@
 """How a login becomes root on a host, and the folder there that a run shares between root and the login.
 
-The model.  A login is root, or becomes root by `sudo -n`.  What it takes is a *privilege*: the words that a command
-begins with, "" or SUDO.  The injector and the servers run as root.  Files go to the host and back as the login user.
+The model.  A login is root, or becomes root by `sudo -n`.  What it takes is a *privilege*: the prefix of a command, ""
+or SUDO.  The injector and the servers run as root.  Files go to the host and back as the login user.
 
 The rules:
 
@@ -12,7 +12,7 @@ The rules:
 3.  Whoever may act as the login user may therefore choose what root runs on this host.  With sudo without a password
     that is so anyway.
 4.  A command as root has its deadline inside sudo: nobody else may end a process of root's.
-5.  When sudo refuses, its own words are in the error.
+5.  When sudo refuses, its own message is in the error.
 
 Example:
 
@@ -38,27 +38,27 @@ SUDO = "sudo -n "
 DEADLINE_S = 20.0
 
 # A password that sudo remembers (-k: do not use it) may be forgotten in the middle of a run.  Standard error comes with
-# the output, or a login shell's own complaints would pass for sudo's.
-_ASK = "LC_ALL=C sudo -n -k id -u 2>&1"
-_WORDS_MAX = 500
+# the output, or a login shell's own errors would pass for sudo's.
+_SUDO_ID = "LC_ALL=C sudo -n -k id -u 2>&1"
+_QUOTED_CHARS_MAX = 500
 
 
 def privilege_of(remote: Remote) -> str:
-    """What makes the login root: "" or SUDO.  HostError, with sudo's own words and a remedy, when nothing does."""
+    """What makes the login root: "" or SUDO.  HostError, with sudo's own message and a remedy, when nothing does."""
     if remote.run("id -u", idempotent=True).text == "0":
         return ""
-    asked = remote.run(_ASK, check=False, idempotent=True)
-    said = [line.strip() for line in asked.text.splitlines() if line.strip()] or [f"exit status {asked.status}"]
-    if asked.status == 0 and said[-1] == "0":
+    result = remote.run(_SUDO_ID, check=False, idempotent=True)
+    lines = [line.strip() for line in result.text.splitlines() if line.strip()] or [f"exit status {result.status}"]
+    if result.status == 0 and lines[-1] == "0":
         return SUDO
-    words, remedy = f'sudo says "{"; ".join(said)[:_WORDS_MAX]}"', _NOPASSWD
-    if asked.status == 0:
-        words = f"sudo makes the user {said[-1]}, not root"
-    elif asked.status == 127:
-        words, remedy = f"there is no sudo ({said[-1]})", _INSTALL
-    elif "tty" in asked.text:
+    problem, remedy = f'sudo says "{"; ".join(lines)[:_QUOTED_CHARS_MAX]}"', _NOPASSWD
+    if result.status == 0:
+        problem = f"sudo makes the user {lines[-1]}, not root"
+    elif result.status == 127:
+        problem, remedy = f"there is no sudo ({lines[-1]})", _INSTALL
+    elif "tty" in result.text:
         remedy = _NO_TERMINAL
-    raise HostError(remote.name, f"neither root nor sudo without a password: {words}", remedy=remedy)
+    raise HostError(remote.name, f"neither root nor sudo without a password: {problem}", remedy=remedy)
 
 
 _INSTALL = "Install sudo on the host (Debian: apt-get install sudo), or log in as root."
@@ -75,15 +75,17 @@ class SharedFolder:
         self._deadline_s = deadline_s
         self._remote = remote
         self._privilege = privilege
-        self._above = os.path.dirname(path)
+        self._existing_parent = os.path.dirname(path)
         """The deepest folder above it that was there before."""
 
     def make(self) -> None:
         """Make it, with `injector` in it, for the login user.  HostError when that user cannot use it."""
-        above = self._as_root(_MAKE, self.path, self._uid()).text
-        self._above = min(self._above, above, key=len)  # a second time, the folders of the first are there
-        place = shlex.quote(self.path)
-        if self._remote.run(f"test -x {place} && test -w {place}", check=False, idempotent=True).status != 0:
+        parent = self._as_root(_MAKE, self.path, self._uid()).text
+        self._existing_parent = min(
+            self._existing_parent, parent, key=len
+        )  # a second time, the folders of the first are there
+        quoted = shlex.quote(self.path)
+        if self._remote.run(f"test -x {quoted} && test -w {quoted}", check=False, idempotent=True).status != 0:
             raise HostError(
                 self._remote.name,
                 f"{self.path} cannot be used by the login user: a folder above it is closed",
@@ -97,16 +99,16 @@ class SharedFolder:
 
     def remove(self) -> None:
         """Remove it and all that is in it, whoever's it is, and folders above it that it made.  Raises HostError."""
-        self._as_root(_REMOVE, self.path, self._above)
+        self._as_root(_REMOVE, self.path, self._existing_parent)
 
-    def run(self, script: str, given: bytes | None = None) -> str:
-        """What a text for root's `sh` prints; $1 is the folder, and `given` its input.  Raises HostError."""
-        return self._as_root(script, self.path, given=given).text
+    def run(self, script: str, stdin: bytes | None = None) -> str:
+        """What a text for root's `sh` prints; $1 is the folder, and `stdin` its input.  Raises HostError."""
+        return self._as_root(script, self.path, stdin=stdin).text
 
-    def _as_root(self, script: str, *arguments: str, given: bytes | None = None) -> Completed:
+    def _as_root(self, script: str, *arguments: str, stdin: bytes | None = None) -> Completed:
         """It may be run twice."""
         command = self._privilege + self._remote.limited(self._deadline_s, "sh", "-c", script, "sh", *arguments)
-        return self._remote.run(command, deadline_s=self._deadline_s + 3, input=given, idempotent=True)
+        return self._remote.run(command, deadline_s=self._deadline_s + 3, input=stdin, idempotent=True)
 
     def _uid(self) -> str:
         return self._remote.run("id -u", idempotent=True).text
@@ -135,9 +137,9 @@ def rehearse(remote: Remote, privilege: str, directory: str) -> None:
     try:
         folder.make()
         remote.put(b"print('it runs')\n", f"{folder.path}/injector/trial.py", deadline_s=DEADLINE_S)
-        folder.run('umask 077 && python3 "$1/injector/trial.py" > "$1/said"')
+        folder.run('umask 077 && python3 "$1/injector/trial.py" > "$1/output"')
         folder.chown_to_login()
         with tempfile.TemporaryDirectory() as here:
-            remote.get(f"{folder.path}/said", Path(here, "said"), deadline_s=DEADLINE_S)
+            remote.get(f"{folder.path}/output", Path(here, "output"), deadline_s=DEADLINE_S)
     finally:
         folder.remove()

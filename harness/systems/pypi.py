@@ -26,6 +26,7 @@ from functools import cache
 from pathlib import Path
 
 from onethrone.harness import UsageError
+from onethrone.harness.common import user_dirs
 
 DEADLINE_S = 300
 _VERSION = re.compile(r"\d[\w.]{0,40}")
@@ -55,7 +56,7 @@ def fetch(project: str, version: str, pinned: Mapping[str, str]) -> Archive:
 
 @cache
 def _fetched(project: str, version: str) -> Archive:
-    cached = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "onethrone" / "releases"
+    cached = user_dirs.cache() / "releases"
     name = f"{project}-{version}"
     try:
         if not (cached / name).is_dir():

@@ -397,10 +397,12 @@ class Daemon:
             return
         except OSError:
             data = b""
-        if not data:
-            if connection is self.connection:
-                self._disconnect()
-            return
+        if data:
+            self._on_data(connection, data)
+        elif connection is self.connection:
+            self._disconnect()
+
+    def _on_data(self, connection: ControlConnection, data: bytes) -> None:
         received = time.monotonic_ns()
         connection.incoming += data
         *lines, connection.incoming = connection.incoming.split(b"\n")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-class Pace:
+class DeadlineScale:
     """Scales the time that this host has for one step.  Never for a lease, or for how long a fault lasts."""
 
     def __init__(self, slowness: float = 1.0, lease_s: float = 0.0) -> None:
@@ -18,4 +18,4 @@ class Pace:
         return max(seconds, min(self.scaled(seconds), self.lease_s / 2))
 
 
-PACE = Pace()
+DEADLINES = DeadlineScale()

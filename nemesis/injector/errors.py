@@ -4,12 +4,13 @@ from __future__ import annotations
 
 
 class Refused(Exception):
-    """The request failed; the message says why and what to do.  None of it is in force, unless this is `Unsure`."""
+    """The request failed; the message says why and what to do.  None of it is in force, unless this is
+    `Indeterminate`."""
 
 
 class NotInstalled(Refused):
     """A required program is not on the host."""
 
 
-class Unsure(Refused):
+class Indeterminate(Refused):
     """The request failed, and part of it may be in force."""

@@ -79,7 +79,7 @@ class WakeupTracker:
         return None
 
 
-class Gauge:
+class StarvationMonitor:
     """Measures from its beginning to the end of the process."""
 
     def __init__(self) -> None:

@@ -156,11 +156,7 @@ def heal(state: dict[str, Any], lease_s: float) -> list[str]:
         if not queues.delete_root(device)
     ]
     mapped_disk.repair(state.get("disk"))
-    for clock in state.get("clocks", []):
-        try:
-            faketime.heal_file(clock)
-        except OSError as error:
-            _log("cannot heal a clock: %s" % error)
+    _heal_clocks(state.get("clocks", []))
     clock_error = wall_clock.heal(state.get("host_clock"))
     if clock_error:
         stuck.append("the host's clock is still wrong (%s)" % clock_error)
@@ -180,12 +176,17 @@ def heal(state: dict[str, Any], lease_s: float) -> list[str]:
         unmount(path)
     mapped_disk.remove(state.get("disk"))
     for path in state.get("files", []):
-        try:
-            os.unlink(path)
-        except OSError:
-            continue
+        _delete(path)
     _log("; ".join(stuck) or "healed; the servers are gone")
     return stuck
+
+
+def _heal_clocks(clocks: list[dict[str, Any]]) -> None:
+    for clock in clocks:
+        try:
+            faketime.heal_file(clock)
+        except OSError as error:
+            _log("cannot heal a clock: %s" % error)
 
 
 def _remove_rules(within_s: float) -> bool:

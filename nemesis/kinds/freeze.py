@@ -7,7 +7,7 @@ from onethrone.nemesis.kinds.base import POWER_COMMAND, FaultTemplate, OnServers
 
 class Freeze(OnServers):
     name = "freeze"
-    doc = "The whole host is suspended, like a virtual machine that migrates. It resumes at the end, and has lost the time."
+    doc = "The whole host is suspended, like a migrating virtual machine. It resumes at the end, having lost time."
     needs = "freeze"
     effect = "paused"
     deposing = (FaultTemplate(name, "leader"),)

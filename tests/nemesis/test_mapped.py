@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.nemesis.injector.actions import DiskDeed
+from onethrone.nemesis.injector.actions import DiskFaultAction
 from onethrone.nemesis.injector.errors import Refused
 from onethrone.nemesis.injector.host import Host
 from onethrone.nemesis.injector.mapped_disk import MappedDisk, remove
@@ -39,4 +39,4 @@ def test_nothing_is_left_of_a_disk_however_far_its_making_came(tmp_path: Path) -
 def test_the_hosts_own_disk_is_never_made_slow(tmp_path: Path) -> None:
     host = Host(str(tmp_path), lambda *_, **__: None, lambda *_: None, lambda _: None)
     with pytest.raises(Refused, match="the host's own disk"):
-        next(DiskDeed(host).begin({"fault": "f1", "delay_ms": 100}))
+        next(DiskFaultAction(host).begin({"fault": "f1", "delay_ms": 100}))

@@ -173,7 +173,7 @@ def test_a_trigger_that_could_begin_too_late_to_be_over_is_refused() -> None:
 
 
 class Timers:
-    """Calls what is due when it is asked to, as the resident's loop does."""
+    """Calls what is due when it is asked to, as the daemon's loop does."""
 
     def __init__(self) -> None:
         self._due: list[tuple[float, int, Callable[[], None]]] = []

@@ -124,7 +124,7 @@ def test_whoever_heals_after_the_injector_puts_the_clock_right_once_or_twice(mac
         assert off_ms(machine) == pytest.approx(0, abs=1)
 
 
-def test_the_guardian_knows_the_right_time_before_the_clock_is_set(machine: Machine) -> None:
+def test_the_watchdog_knows_the_right_time_before_the_clock_is_set(machine: Machine) -> None:
     """The injector may be killed between the two; to undo what was not done does no harm then."""
     machine.refuses = "Operation not permitted"
     with pytest.raises(Indeterminate, match="cannot be set: Operation not permitted"):

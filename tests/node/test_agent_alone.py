@@ -93,7 +93,7 @@ def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_bent(one:
     finally:
         process.kill()
         process.wait(DEADLINE_S)
-        linux.forget_shared_memory(process.pid)
+        linux.remove_shared_memory(process.pid)
 
 
 def test_a_cut_line_of_the_events_file_is_removed_at_the_next_start(one: One) -> None:

@@ -18,8 +18,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.hosts.provision.base import Hosts, HostSpec, MissingTool, RunningHosts, parse_count
+from onethrone.hosts import HarnessError, Hosts, HostSpec, MissingTool, RunningHosts, UsageError, parse_count
 
 PORT = 22022
 DEADLINE_S = 60.0
@@ -27,7 +26,7 @@ _SERVE = "mount -t tmpfs none /run && mkdir -m 755 /run/sshd && exec /usr/sbin/s
 
 
 class ToyProvisioner:
-    """See `base.Provisioner`."""
+    """See `onethrone.hosts.Provisioner`."""
 
     scheme = "toy"
 

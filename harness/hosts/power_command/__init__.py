@@ -1,1 +1,1 @@
-"""Power over whole hosts, from outside of them: to freeze one, or to cut its power."""
+"""The power command: it freezes whole hosts and cuts their power, from outside of them."""

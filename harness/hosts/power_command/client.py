@@ -1,16 +1,16 @@
-"""The command that has power over whole hosts: a hypervisor's, a cloud's, or our own for hosts that are made here.
+"""Calls the power command: a script for a hypervisor or a cloud, or our own for the hosts that we create.
 
-    COMMAND freeze v1         the host stands still            COMMAND power-off v1      ... loses its power
-    COMMAND thaw v1           ... and goes on                  COMMAND power-on v1       ... and boots
+    COMMAND freeze v1         suspends the host                COMMAND power-off v1      cuts its power
+    COMMAND thaw v1           resumes it                       COMMAND power-on v1       boots it
     COMMAND status v1         prints "running", "frozen" or "off"
 
 The rules:
 
-1.  Each call is over within `DEADLINE_S`.  An exit status other than 0 is a refusal, and what the command wrote to
+1.  Each call finishes within `DEADLINE_S`.  An exit status other than 0 is a refusal, and what the command wrote to
     standard error is the reason.
-2.  What a call did counts when `status` says so.  A call that prints the new status itself saves us to ask.
-    A host that was given back already stays so, whatever the command says to a second call.
-3.  Before a host is frozen or its power is cut, a guardian is told how to undo that (`guardian`).
+2.  A call has taken effect when `status` confirms it.  A call may print the new status itself, which saves us a call.
+    Thawing or booting a host that is running succeeds, even if the command refuses.
+3.  Before a host is frozen or its power is cut, a watchdog receives how to undo that (`watchdog`).
 """
 
 from __future__ import annotations
@@ -28,52 +28,53 @@ from onethrone.harness import HostError
 from onethrone.harness.hosts.power_command import watchdog
 from onethrone.harness.hosts.provision.base import PowerCommand
 
-LOG = logging.getLogger("onethrone.outside")
+LOG = logging.getLogger("onethrone.power_command")
 
 FREEZE, THAW, POWER_OFF, POWER_ON, STATUS = "freeze", "thaw", "power-off", "power-on", "status"
 RUNNING, FROZEN, OFF = "running", "frozen", "off"
-BECOMES = {FREEZE: FROZEN, THAW: RUNNING, POWER_OFF: OFF, POWER_ON: RUNNING}
+STATUS_AFTER = {FREEZE: FROZEN, THAW: RUNNING, POWER_OFF: OFF, POWER_ON: RUNNING}
 UNDOES = {FREEZE: THAW, POWER_OFF: POWER_ON}
 DEADLINE_S = 60.0
 
 
 def status(power_command: PowerCommand, host: str) -> str:
-    """What the host is.  Raises HostError."""
-    said = _call(power_command.command, STATUS, host).strip()
-    if said not in (RUNNING, FROZEN, OFF):
+    """The host's state: running, frozen or off.  Raises HostError."""
+    output = _call(power_command.command, STATUS, host).strip()
+    if output not in (RUNNING, FROZEN, OFF):
         raise HostError(
-            host, f"`{_shown(power_command, STATUS, host)}` prints {said[:60]!r}, not running, frozen or off"
+            host, f"`{_command_line(power_command, STATUS, host)}` prints {output[:60]!r}, not running, frozen or off"
         )
-    return said
+    return output
 
 
 def capabilities(power_command: PowerCommand | None, host: str) -> dict[str, str]:
-    """What the host can suffer as a whole: by capability, "" or the reason why not."""
-    reason = "nobody has power over these hosts from outside ([hosts] outside in a plan names a command that has)"
+    """For `freeze` and `power`: "" if the host supports it, otherwise the reason why not."""
+    reason = "these hosts have no power command (set power_command under [hosts] in the plan)"
     if power_command is not None:
         try:
-            found = status(power_command, host)
-            reason = "" if found == RUNNING else f"it is {found}"
+            state = status(power_command, host)
+            reason = "" if state == RUNNING else f"it is {state}"
         except HostError as error:
             reason = error.message
     capabilities = power_command.capabilities if power_command is not None else ()
-    of_others = reason or "only a host with a kernel of its own can lose its power (vms:3)"
+    unsupported = reason or "only a host with a kernel of its own can lose its power (vms:3)"
     return {
-        capability: "" if capability in capabilities and not reason else of_others for capability in ("freeze", "power")
+        capability: "" if capability in capabilities and not reason else unsupported
+        for capability in ("freeze", "power")
     }
 
 
 class PowerController:
-    """Calls the command, with a guardian that undoes what is left when we die or are silent for a lease."""
+    """Calls the command, with a watchdog that undoes what is left when we die or are silent for a lease."""
 
     def __init__(self, power_command: PowerCommand, lease_s: float) -> None:
         self._outside = power_command
         self._lease_s = lease_s
         self._lock = threading.Lock()
-        self._guardian: subprocess.Popen[bytes] | None = None
-        self._owed: dict[tuple[str, str], None] = {}
-        """What the guardian would undo: (word, host)."""
-        self._ending = threading.Event()
+        self._watchdog: subprocess.Popen[bytes] | None = None
+        self._pending_undos: dict[tuple[str, str], None] = {}
+        """What the watchdog would undo: (verb, host)."""
+        self._stopping = threading.Event()
 
     def __enter__(self) -> PowerController:
         return self
@@ -85,109 +86,110 @@ class PowerController:
             LOG.warning("%s", problem)
 
     def close(self) -> list[str]:
-        """What is left is undone by the guardian, which is waited for.  Returns what it could not undo, in sentences.
+        """What is left is undone by the watchdog, which is waited for.  Returns what it could not undo, in sentences.
 
-        A guardian that takes longer goes on trying.
+        A watchdog that takes longer goes on trying.
         """
-        self._ending.set()
+        self._stopping.set()
         with self._lock:
-            if self._guardian is None or self._guardian.stdin is None:
+            if self._watchdog is None or self._watchdog.stdin is None:
                 return []
             with contextlib.suppress(OSError):  # it is gone, and a line to it was never read
-                self._guardian.stdin.close()
+                self._watchdog.stdin.close()
             with contextlib.suppress(subprocess.TimeoutExpired):
-                if self._guardian.wait(watchdog.ENDS_S) == 0:
+                if self._watchdog.wait(watchdog.EXIT_S) == 0:
                     return []
-            return [problem for word, host in self._owed if (problem := self._unfinished(word, host))]
+            return [problem for verb, host in self._pending_undos if (problem := self._unfinished(verb, host))]
 
-    def _unfinished(self, word: str, host: str) -> str:
+    def _unfinished(self, verb: str, host: str) -> str:
         try:
-            found = status(self._outside, host)
+            state = status(self._outside, host)
         except HostError as error:
-            found = f"in an unknown state ({error.message})"
-        return "" if found == RUNNING else f"{host} is still {found}: run `{_shown(self._outside, word, host)}`"
+            state = f"in an unknown state ({error.message})"
+        return "" if state == RUNNING else f"{host} is still {state}: run `{_command_line(self._outside, verb, host)}`"
 
-    def do(self, word: str, host: str) -> None:
-        """Returns when the host is what `word` makes of it.  HostError: it is not, or nobody knows."""
-        if word in UNDOES:
-            self._owe(UNDOES[word], host)
+    def do(self, verb: str, host: str) -> None:
+        """Returns when the host is in the state that `verb` leads to.  Raises HostError if it is not, or that is
+        unknown."""
+        if verb in UNDOES:
+            self._register_undo(UNDOES[verb], host)
         try:
-            found = _call(self._outside.command, word, host).strip()
+            state = _call(self._outside.command, verb, host).strip()
         except HostError:  # `virsh start` refuses a machine that runs
-            if word in UNDOES or status(self._outside, host) != RUNNING:
+            if verb in UNDOES or status(self._outside, host) != RUNNING:
                 raise
-            found = RUNNING
+            state = RUNNING
         until = time.monotonic() + DEADLINE_S
-        while found != BECOMES[word]:
+        while state != STATUS_AFTER[verb]:
             if time.monotonic() > until:
-                raise HostError(host, f"it is {found} after `{_shown(self._outside, word, host)}`")
+                raise HostError(host, f"it is {state} after `{_command_line(self._outside, verb, host)}`")
             time.sleep(0.1)
-            found = status(self._outside, host)
-        if word not in UNDOES:
-            self._is_done(word, host)
+            state = status(self._outside, host)
+        if verb not in UNDOES:
+            self._clear_undo(verb, host)
 
-    def was_refused(self, word: str, host: str) -> bool:
-        """Whether the host runs on, so that there is nothing to undo of `word`.  Raises HostError."""
+    def was_refused(self, verb: str, host: str) -> bool:
+        """Whether the host runs on, so that there is nothing to undo of `verb`.  Raises HostError."""
         if status(self._outside, host) != RUNNING:
             return False
-        self._is_done(UNDOES[word], host)
+        self._clear_undo(UNDOES[verb], host)
         return True
 
-    def _owe(self, word: str, host: str) -> None:
-        """Raises HostError: what nobody would undo is not begun."""
+    def _register_undo(self, verb: str, host: str) -> None:
+        """Raises HostError if there is no watchdog: a fault that nobody would undo is not started."""
         with self._lock:
-            if self._guardian is None or self._guardian.poll() is not None:
+            if self._watchdog is None or self._watchdog.poll() is not None:
                 # The first one, or the next after we were silent for a lease: that one has undone all, and ended.
-                self._guardian = watchdog.start(self._outside.command, self._lease_s)
-                self._owed.clear()
+                self._watchdog = watchdog.start(self._outside.command, self._lease_s)
+                self._pending_undos.clear()
                 threading.Thread(
-                    target=self._beat, args=(self._guardian,), name="outside-heartbeat", daemon=True
+                    target=self._send_heartbeats, args=(self._watchdog,), name="power-heartbeat", daemon=True
                 ).start()
-            if not _told(self._guardian, f"owe {word} {host}\n"):
-                raise HostError(host, "the guardian that would undo it is gone; nothing is begun")
-            self._owed[word, host] = None
+            if not _send(self._watchdog, f"add {verb} {host}\n"):
+                raise HostError(host, "the watchdog that would undo it is gone; nothing was done")
+            self._pending_undos[verb, host] = None
 
-    def _is_done(self, word: str, host: str) -> None:
+    def _clear_undo(self, verb: str, host: str) -> None:
         with self._lock:
-            self._owed.pop((word, host), None)
-            if self._guardian is not None:
-                _told(self._guardian, f"done {word} {host}\n")  # one that is gone has undone it, too
+            self._pending_undos.pop((verb, host), None)
+            if self._watchdog is not None:
+                _send(self._watchdog, f"done {verb} {host}\n")  # one that is gone has undone it, too
 
-    def _beat(self, listener: subprocess.Popen[bytes]) -> None:
-        while not self._ending.wait(self._lease_s / 6):
+    def _send_heartbeats(self, process: subprocess.Popen[bytes]) -> None:
+        while not self._stopping.wait(self._lease_s / 6):
             with self._lock:
-                if not _told(listener, "\n"):
+                if not _send(process, "\n"):
                     return
 
 
-def _told(listener: subprocess.Popen[bytes], line: str) -> bool:
-    """Whether the guardian lives, and was told."""
-    assert listener.stdin is not None
+def _send(process: subprocess.Popen[bytes], line: str) -> bool:
+    """Send the watchdog a line.  Returns False if it is gone."""
+    assert process.stdin is not None
     try:
-        listener.stdin.write(line.encode())
-        listener.stdin.flush()
+        process.stdin.write(line.encode())
+        process.stdin.flush()
     except (OSError, ValueError):
         return False
     return True
 
 
-def _call(command: Sequence[str], word: str, host: str) -> str:
+def _call(command: Sequence[str], verb: str, host: str) -> str:
     """What the command prints.  Raises HostError."""
-    shown = shlex.join([*command, word, host])
+    command_line = shlex.join([*command, verb, host])
     try:
-        done = subprocess.run(
-            [*command, word, host], capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=DEADLINE_S,
+        result = subprocess.run(
+            [*command, verb, host], capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=DEADLINE_S,
             check=False, env=watchdog.environment(), errors="replace",
         )  # fmt: skip
     except subprocess.TimeoutExpired:
-        raise HostError(host, f"`{shown}` did not end within {DEADLINE_S:.0f} s") from None
+        raise HostError(host, f"`{command_line}` did not end within {DEADLINE_S:.0f} s") from None
     except OSError as error:
-        raise HostError(host, f"`{shown}` cannot be run: {error.strerror}") from None
-    if done.returncode != 0:
-        said = " ".join(done.stderr.split())[-300:] or f"exit status {done.returncode}"
-        raise HostError(host, f"`{shown}` failed: {said}")
-    return done.stdout
+        raise HostError(host, f"`{command_line}` cannot be run: {error.strerror}") from None
+    if result.returncode != 0:
+        output = " ".join(result.stderr.split())[-300:] or f"exit status {result.returncode}"
+        raise HostError(host, f"`{command_line}` failed: {output}")
+    return result.stdout
 
 
-def _shown(power_command: PowerCommand, word: str, host: str) -> str:
-    return shlex.join([*power_command.command, word, host])
+def _command_line(power_command: PowerCommand, verb: str, host: str) -> str:
+    return shlex.join([*power_command.command, verb, host])

@@ -1,8 +1,8 @@
-"""What a provisioner is: it turns a text such as "lab:5" into hosts that the harness reaches over SSH.
+"""What a provisioner is: it turns a string such as "lab:5" into hosts that the harness reaches over SSH.
 
-The model.  A *spec* says which hosts are wanted: their names, and the scheme of the provisioner that knows them.  `up`
-turns a spec into *hosts*: names, an OpenSSH config in which they are known, and the addresses by which they reach each
-other.  Nothing else crosses the seam, so the rest of the harness cannot tell namespaces from machines in a rack.
+The model.  A *spec* says which hosts are wanted: their names, and the scheme of their provisioner.  `up` turns a spec
+into *hosts*: names, an OpenSSH config that knows them, and the addresses by which they reach each other.  Nothing else
+crosses the seam, so the rest of the harness cannot tell namespaces from machines in a rack.
 
     spec = registry.parse("lab:5")              # HostSpec("lab", ("n1", ..., "n5"))
     with registry.hosts_for(spec) as hosts:
@@ -10,12 +10,12 @@ other.  Nothing else crosses the seam, so the rest of the harness cannot tell na
 
 The rules:
 
-1.  A spec is checked when it is parsed, before anything is made; so is what this machine lacks (`missing`).
-2.  Hosts that were made end with the process that made them, even if it dies by SIGKILL.  Only `standing` hosts stay.
-3.  `down` may be called twice, and after everything that made the hosts was killed.  Then it removes what is left.
+1.  A spec is checked when it is parsed, before anything is created; so are this machine's tools (`missing_tools`).
+2.  Provisioned hosts end with the process that created them, even if it dies by SIGKILL.  Only `persistent` hosts stay.
+3.  `down` may be called twice, and after everything that created the hosts was killed.  Then it removes what is left.
 
-A new provisioner is one module with one class.  A package declares an instance of it as an entry point of the group
-`onethrone.hosts`, under the name of its scheme.
+A new provisioner is one class.  A package declares an instance of it as an entry point of the group `onethrone.hosts`,
+under the name of its scheme.  Plug-ins import these names from `onethrone.hosts` (`docs/plug-ins.md`).
 """
 
 from __future__ import annotations
@@ -34,56 +34,75 @@ HOSTS_MAX = 50
 
 @dataclass(frozen=True)
 class HostSpec:
-    """Which hosts are wanted.  `names` are in the order of the servers' ids."""
+    """Which hosts are wanted.
+
+    Attributes:
+        scheme: The scheme of their provisioner, such as "lab".
+        names: Their names, in the order of the servers' ids.
+        provisioned: Whether the provisioner creates them.  Otherwise they exist already, and outlive every run.
+        ssh_config: The OpenSSH config of hosts that exist already; None is the user's own.
+        image: What the hosts are created from, in the provisioner's own syntax; empty for its default.
+    """
 
     scheme: str
     names: tuple[str, ...]
     provisioned: bool = True
-    """Whether the provisioner makes these hosts; else they exist, and outlive every run on them."""
     ssh_config: Path | None = None
-    """The OpenSSH config of hosts that exist; None is the user's own."""
     image: str = ""
-    """What the hosts are made of, in the provisioner's words; empty for its default."""
 
     @property
     def text(self) -> str:
-        """What parses to this spec again, but for `ssh_config`."""
+        """The string that parses to this spec, apart from `ssh_config`."""
         if not self.provisioned:
             return ",".join(self.names)
         return f"{self.scheme}:{len(self.names)}{self.image and '@'}{self.image}"
 
     def first(self, count: int) -> HostSpec:
-        """The first `count` of these hosts."""
+        """The same spec with only the first `count` hosts."""
         return replace(self, names=self.names[:count])
 
 
 @dataclass(frozen=True)
 class PowerCommand:
-    """Who has power over whole hosts: a command, as `harness.hosts.power_command.client` calls it."""
+    """The command that freezes whole hosts and cuts their power (`docs/hosts.md`, "Faults of whole hosts").
+
+    Attributes:
+        command: Its argv.  A verb (freeze, thaw, power-off, power-on or status) and a host's name are appended.
+        capabilities: What it supports: "freeze", "power" or both.
+    """
 
     command: tuple[str, ...]
     capabilities: tuple[str, ...] = ("freeze", "power")
-    """What it can do: the capabilities that such faults need."""
 
 
 @dataclass(frozen=True)
 class Hosts:
-    """Hosts that are up."""
+    """Hosts that are up.
+
+    Attributes:
+        names: Their names, in the order of the servers' ids.
+        ssh_config: An OpenSSH config (ssh_config(5)) that knows every name; None is the user's own.
+        addresses: By name, the IP address that the other hosts reach.  A host that is not in it is asked for its own.
+        directory: Where the provisioner keeps its files, and what `down` takes; None if it created nothing.
+        power_command: The command that freezes them and cuts their power, if there is one.
+    """
 
     names: tuple[str, ...]
     ssh_config: Path | None
-    """Knows every name; None is the user's own."""
     addresses: Mapping[str, str] = field(default_factory=dict)
-    """By name, the address that the other hosts reach; a host that is not in it is asked for its own."""
     directory: Path | None = None
-    """Where the provisioner keeps what it made, and what `down` takes; None if it made nothing."""
     power_command: PowerCommand | None = None
-    """Who has power over them; None if nobody has."""
 
 
 @dataclass(frozen=True)
 class MissingTool:
-    """A program that this machine lacks, and the Debian package that has it."""
+    """A program that a provisioner needs and this machine lacks.
+
+    Attributes:
+        tool: The name of the program, such as "sshd".
+        why: What it is needed for, such as "each host's login".
+        package: The Debian package that has it.
+    """
 
     tool: str
     why: str
@@ -92,70 +111,135 @@ class MissingTool:
 
 @dataclass(frozen=True)
 class RunningHosts:
-    """Hosts of one `up` that are still there."""
+    """The hosts of one `up` that are still there, as `onethrone hosts list` shows them.
+
+    Attributes:
+        directory: What `down` takes to remove them.
+        hosts: What `up` returned.
+        owner_pid: The process that they end with; 0 if they are persistent.
+        users: The live processes that need them, such as "process 4711 (onethrone run --hosts lab:5)".
+    """
 
     directory: Path
     hosts: Hosts
     owner_pid: int = 0
-    """The process that these hosts end with; 0 if they stand until they are ended."""
     users: tuple[str, ...] = ()
-    """The live processes that need these hosts, such as "process 4711 (onethrone run --hosts lab:5)"."""
 
 
 class Provisioner(Protocol):
-    """Makes hosts of one kind.  One instance serves all callers of a process."""
+    """Creates hosts of one kind.  One instance serves all callers in a process."""
 
     scheme: str
     """The word before the colon of "lab:5"."""
 
     def parse(self, text: str) -> HostSpec:
-        """The hosts that a text such as "lab:5" asks for.  UsageError says what is wrong with it."""
+        """Check a string that names hosts of this kind.  This creates nothing.
+
+        Args:
+            text: The whole string, with the scheme, such as "lab:5".
+
+        Returns:
+            The hosts that it asks for.
+
+        Raises:
+            UsageError: The string is invalid.
+        """
 
     def missing_tools(self) -> Sequence[MissingTool]:
-        """What this machine lacks to make hosts of this kind."""
+        """Check this machine, before `up` is called.
+
+        Returns:
+            The programs that it lacks to create hosts of this kind; empty if it has all.
+        """
 
     def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
-        """Make the hosts, and keep their files in `directory`, by default a new one.
+        """Create the hosts, and return when each accepts SSH logins.
 
-        They end with this process, unless they are to be `standing`.  UsageError: the directory or this machine will
-        not do.  HarnessError: it should have worked, and did not.
+        Args:
+            spec: What `parse` returned, perhaps with fewer names.
+            directory: Where to keep the hosts' files.  Default: a new directory.
+            persistent: Whether the hosts stay until `down`.  Otherwise they also end with this process (rule 2).
+
+        Returns:
+            The hosts, with the `directory` that `down` takes.
+
+        Raises:
+            UsageError: The directory is taken, or this machine cannot create such hosts.
+            HarnessError: It should have worked, and did not.
         """
 
     def down(self, directory: Path) -> bool:
-        """End the hosts in this directory and remove every trace of them; False if there are none of this kind.
+        """Remove hosts and every trace of them.  It may be called twice, and from another process (rule 3).
 
-        HarnessError if something cannot be removed.
+        Args:
+            directory: The `directory` of the hosts.  It may belong to another provisioner, or to none.
+
+        Returns:
+            Whether hosts of this kind were there.
+
+        Raises:
+            HarnessError: Something could not be removed.
         """
 
     def list(self) -> Sequence[RunningHosts]:
-        """The hosts that are up on this machine, as far as this user may see them."""
+        """Find the hosts of this kind that are up on this machine.
+
+        Returns:
+            One entry for each `up`, as far as this user may see them.
+        """
 
 
 @runtime_checkable
 class SupportsBuild(Protocol):
-    """A provisioner that first has to build something, which takes minutes."""
+    """Optional for a provisioner: it may first have to build something, such as an image, which takes minutes."""
 
     def pending_build(self, spec: HostSpec) -> str:
-        """What `up` is going to build for these hosts, in words; empty if that was done before."""
+        """Say what `up` will have to build, so that the user knows why it takes long.
+
+        Args:
+            spec: The hosts that `up` is about to create.
+
+        Returns:
+            A message for the user; empty if nothing has to be built.
+        """
 
 
 def parse_count(text: str) -> int:
-    """How many hosts "lab:5" asks for: from 1 to HOSTS_MAX.  Raises UsageError."""
+    """Read the number of hosts from a string such as "lab:5".
+
+    Args:
+        text: A scheme, a colon and a number.
+
+    Returns:
+        The number, from 1 to `HOSTS_MAX`.
+
+    Raises:
+        UsageError: The number is missing or out of range.
+    """
     scheme, _, digits = text.partition(":")
     # The length is checked first: int() of a million digits takes its time.
     if re.fullmatch(r"0*[0-9]{1,4}", digits, re.ASCII) and 1 <= int(digits) <= HOSTS_MAX:
         return int(digits)
-    found = f"{digits[:20]!r} is not one" if digits else "it is missing"
+    problem = f"{digits[:20]!r} is not one" if digits else "it is missing"
     raise UsageError(
-        f"{text[:40]}: the number of hosts has to be from 1 to {HOSTS_MAX}; {found}", remedy=f"Give {scheme}:5, say."
+        f"{text[:40]}: the number of hosts has to be from 1 to {HOSTS_MAX}; {problem}", remedy=f"Give {scheme}:5, say."
     )
 
 
 def refuse_missing(scheme: str, missing: Sequence[MissingTool]) -> None:
-    """UsageError that names every program that this machine lacks, and how to install them; nothing if it has all."""
+    """Fail if this machine lacks programs.
+
+    Args:
+        scheme: The kind of hosts that need them.
+        missing: What `Provisioner.missing_tools` returned.
+
+    Raises:
+        UsageError: `missing` is not empty.  The error names each program, and how to install it.
+    """
     if missing:
-        packages = " ".join(sorted({one.package for one in missing}))
+        packages = " ".join(sorted({program.package for program in missing}))
         raise UsageError(
-            f"this machine cannot make {scheme} hosts: " + "; ".join(f"no {one.tool} ({one.why})" for one in missing),
+            f"this machine cannot make {scheme} hosts: "
+            + "; ".join(f"no {program.tool} ({program.why})" for program in missing),
             remedy=f"Install what is missing, as root: apt-get install {packages}",
         )

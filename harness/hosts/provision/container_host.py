@@ -1,7 +1,8 @@
 """One host made by podman or Docker, of an image's files.  Standard library only.
 
-The engine runs inside the keeper's namespaces (see `warden`).  It keeps everything in the lab's directory, and in
-memory of the keeper's own.  So containers end as other hosts of a lab do, and `podman ps` or `docker ps` shows none.
+The engine runs inside the lab's init's namespaces (see `supervisor`).  It keeps everything in the lab's directory, and
+in memory of the lab's init's own.  So containers end as other hosts of a lab do, and `podman ps` or `docker ps` shows
+none.
 
 Which engine, runtime and cgroups work here is found by trial: the first of `ENGINES` that starts n1 starts all hosts.
 """
@@ -30,7 +31,7 @@ LIMIT = 16384
 FOLDER = "containers"
 """In the lab's directory: all that the engine keeps."""
 STORE = "/run/containers"
-"""Where the keeper sees that folder: engines refuse long paths."""
+"""Where the lab's init sees that folder: engines refuse long paths."""
 CGROUPS = "/sys/fs/cgroup"
 VOLUMES = {"ssh": "/etc/ssh", "etc/hosts": "/etc/hosts", "state": "/var/lib/onethrone"}
 """What a container has in the lab's directory, on a disk whose syncs count: an overlay's of podman do not."""
@@ -44,10 +45,10 @@ class Podman:
         self.name = f"podman with {runtime}" + " and cgroupfs" * cgroups
         self.programs = ("podman", runtime)
         self.cgroups = cgroups
-        own = f"{runtime}{cgroups:d}"  # a failed trial must not be in the way of the next
+        private = f"{runtime}{cgroups:d}"  # a failed trial must not be in the way of the next
         self._tool = (
             *("podman", f"--runtime={runtime}", "--cgroup-manager=cgroupfs", "--events-backend=none"),
-            *(f"--root={STORE}/{own}/root", f"--runroot={STORE}/{own}/run", f"--tmpdir=/run/libpod-{own}"),
+            *(f"--root={STORE}/{private}/root", f"--runroot={STORE}/{private}/run", f"--tmpdir=/run/libpod-{private}"),
         )
 
     def prepare(self, image: str) -> None:
@@ -55,8 +56,12 @@ class Podman:
 
     def start(self, name: str, options: Sequence[str], image: str) -> int:
         """Start a container, and return its first process."""
-        own = ("--no-hosts", f"--pidfile=/run/{name}.pid", f"--cgroups={'no-conmon' if self.cgroups else 'disabled'}")
-        _run(*self._tool, "run", *options, *own, "--rootfs", f"{image}:O", *SSHD)
+        private = (
+            "--no-hosts",
+            f"--pidfile=/run/{name}.pid",
+            f"--cgroups={'no-conmon' if self.cgroups else 'disabled'}",
+        )
+        _run(*self._tool, "run", *options, *private, "--rootfs", f"{image}:O", *SSHD)
         with open(f"/run/{name}.pid", encoding="ascii") as file:
             return int(file.read())
 
@@ -72,7 +77,7 @@ class Docker:
     def prepare(self, image: str) -> None:
         """Start the daemon, and give it the image."""
         if os.path.isdir("/etc/docker"):
-            _hide("/etc/docker")
+            _cover_with_tmpfs("/etc/docker")
         options = ("--bridge=none", "--iptables=false", "--exec-opt=native.cgroupdriver=cgroupfs")
         with open("/run/dockerd.log", "w+", errors="replace") as log:
             daemon = subprocess.Popen(["dockerd", f"--data-root={STORE}/docker", *options], stdout=log, stderr=log)
@@ -108,18 +113,18 @@ def installed(path: str | None = None) -> list[Podman | Docker]:
 
 
 def prepare(directory: str, image: str) -> None:
-    """See `harness.hosts.provision.supervisor.Maker`."""
+    """See `harness.hosts.provision.supervisor.HostFactory`."""
     linux.hold(image)
     linux.mount("proc", "/proc", "proc", linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC)
-    for place in ("/run", "/dev/shm"):  # where engines would leave something on this machine
-        _hide(place)
+    for path in ("/run", "/dev/shm"):  # where engines would leave something on this machine
+        _cover_with_tmpfs(path)
     for folder in (os.path.join(directory, FOLDER), STORE):
         os.mkdir(folder)
     linux.mount(os.path.join(directory, FOLDER), STORE, None, linux.MS_BIND)
     failures = []
     for engine in installed():
         if not engine.cgroups:
-            _hide(CGROUPS)  # crun refuses some layouts, even if it is to use none
+            _cover_with_tmpfs(CGROUPS)  # crun refuses some layouts, even if it is to use none
         try:
             engine.prepare(image)
             _chosen[directory] = engine, _start(engine, directory, "n1", image)
@@ -177,24 +182,24 @@ def _ulimit(name: str, which: int) -> str:
     return f"--ulimit={name}={limit}:{limit}"
 
 
-def _hide(place: str) -> None:
-    linux.mount("tmpfs", place, "tmpfs", linux.MS_NOSUID | linux.MS_NODEV)
+def _cover_with_tmpfs(path: str) -> None:
+    linux.mount("tmpfs", path, "tmpfs", linux.MS_NOSUID | linux.MS_NODEV)
 
 
 def _run(*command: str) -> str:
     """The command's output.  Raises OSError."""
     home = {**os.environ, "HOME": "/run"}  # podman keeps locks there
     try:
-        done = subprocess.run(command, env=home, capture_output=True, text=True, timeout=STEP_DEADLINE_S, check=False)
+        result = subprocess.run(command, env=home, capture_output=True, text=True, timeout=STEP_DEADLINE_S, check=False)
     except subprocess.TimeoutExpired:
         raise OSError(f"{command[0]} took longer than {STEP_DEADLINE_S:.0f} s") from None
-    if done.returncode != 0:
-        raise OSError(_last_line(done.stderr))
-    return done.stdout
+    if result.returncode != 0:
+        raise OSError(_last_line(result.stderr))
+    return result.stdout
 
 
-def _last_line(said: str) -> str:
-    lines = [line for line in said.splitlines() if line.strip() and "--help" not in line]
+def _last_line(output: str) -> str:
+    lines = [line for line in output.splitlines() if line.strip() and "--help" not in line]
     return lines[-1][-300:] if lines else "it gave no reason"
 
 

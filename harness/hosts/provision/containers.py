@@ -1,6 +1,6 @@
 """Containers on this machine, with a Debian of their own: `containers:5`, `containers:3@trixie+zookeeper`.
 
-They are hosts of a lab whose files come from an image (`images`), so what `warden` promises holds for them.  Beside
+They are hosts of a lab whose files come from an image (`images`), so what `supervisor` promises holds for them.  Beside
 other hosts of a lab they have what people's containers have: their own files and packages, few rights of root, and an
 sshd that listens.
 """
@@ -32,8 +32,11 @@ class ContainersProvisioner(LabProvisioner):
 
     def missing_tools(self) -> Sequence[MissingTool]:
         """The programs that this machine lacks.  Any one engine will do."""
-        wanted = () if container_host.installed(PATH) else self.engine
-        return [*super().missing_tools(), *(one for one in wanted if shutil.which(one.tool, path=PATH) is None)]
+        engine_tools = () if container_host.installed(PATH) else self.engine
+        return [
+            *super().missing_tools(),
+            *(program for program in engine_tools if shutil.which(program.tool, path=PATH) is None),
+        ]
 
     def parse(self, text: str) -> HostSpec:
         """ "containers:5@trixie+zookeeper" is five hosts of Debian 13, which also have the package `zookeeper`."""
@@ -41,7 +44,7 @@ class ContainersProvisioner(LabProvisioner):
         return replace(super().parse(count), image=self.recipe(recipe).text)
 
     def recipe(self, text: str) -> Recipe:
-        """What the hosts are made of, from the words behind the @.  Raises UsageError."""
+        """What the hosts are made of, from the text after the @.  Raises UsageError."""
         return Recipe.parse(text)
 
     def pending_build(self, spec: HostSpec) -> str:

@@ -29,6 +29,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.common import user_dirs
 from onethrone.harness.hosts.provision.base import MissingTool, refuse_missing
 from onethrone.harness.hosts.provision.linux import PATH, as_root
 
@@ -36,7 +37,7 @@ RELEASES = ("bookworm", "trixie")
 """Of Debian: 12 and 13.  The first is the default."""
 PACKAGES = ("openssh-server", "python3", "nftables", "iproute2", "faketime", "procps", "sudo")
 """What our faults need on every host."""
-ENDS_S = 30.0
+CLEANUP_S = 30.0
 """Maximum seconds for a build that was interrupted to clean up."""
 BUILD_DEADLINE_S = 1200
 TOOL = MissingTool("mmdebstrap", "the containers' files", "mmdebstrap")
@@ -48,7 +49,7 @@ _MMDEBSTRAP = (
 KERNEL = ("linux-image-cloud-amd64", "kmod")
 DISK_SIZE = "4G"
 """Of a virtual machine.  It takes no more than what is on it."""
-FIRST_PROGRAM = """\
+INIT_SCRIPT = """\
 #!/bin/sh
 # The first program of a virtual machine.  The second disk is an archive of the files that are the host's own.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
@@ -74,7 +75,7 @@ exec /usr/sbin/sshd -D -E /var/log/sshd.log
 """
 
 _PACKAGE = re.compile(r"[a-z0-9][a-z0-9.-]{1,60}")
-_UNFINISHED = ".new-"
+_SCRATCH_PREFIX = ".new-"
 
 
 @dataclass(frozen=True)
@@ -107,26 +108,26 @@ class Recipe:
     @property
     def name(self) -> str:
         """The name of its image."""
-        disk = (KERNEL, DISK_SIZE, FIRST_PROGRAM) if self.boots else ()
+        disk = (KERNEL, DISK_SIZE, INIT_SCRIPT) if self.boots else ()
         everything = repr((_MMDEBSTRAP, PACKAGES, self.release, self.packages, disk))
-        words = ["vm-" * self.boots + self.release, *self.packages]
-        return "+".join(words) + "-" + hashlib.sha256(everything.encode()).hexdigest()[:12]
+        parts = ["vm-" * self.boots + self.release, *self.packages]
+        return "+".join(parts) + "-" + hashlib.sha256(everything.encode()).hexdigest()[:12]
 
     @property
     def is_built(self) -> bool:
-        return (_kept() / self.name).is_dir()
+        return (_images_dir() / self.name).is_dir()
 
     def folder(self) -> Path:
         """The image's files, which are made now if they are not there.  Raises UsageError if that is not possible."""
-        place = _kept() / self.name
-        if not place.is_dir():
-            with _unfinished() as scratch:
+        path = _images_dir() / self.name
+        if not path.is_dir():
+            with _scratch_dir() as scratch:
                 self._build(scratch)
                 with contextlib.suppress(OSError):  # another process may have been faster
-                    (scratch / "files").rename(place)
-        if not place.is_dir():
-            raise HarnessError(f"the image {self.name} cannot be kept in {place.parent}")
-        return place
+                    (scratch / "files").rename(path)
+        if not path.is_dir():
+            raise HarnessError(f"the image {self.name} cannot be kept in {path.parent}")
+        return path
 
     def _build(self, scratch: Path) -> None:
         """Makes `files` in the folder `scratch`."""
@@ -146,15 +147,15 @@ class Recipe:
 
 def _make_disk(tree: Path, scratch: Path) -> None:
     """A disk of the tree's files in `files`, and the kernel that boots it."""
-    (tree / "sbin" / "onethrone-init").write_text(FIRST_PROGRAM)
+    (tree / "sbin" / "onethrone-init").write_text(INIT_SCRIPT)
     (tree / "sbin" / "onethrone-init").chmod(0o755)
     disk = scratch / "files"
     disk.mkdir(mode=0o755)
     _run(as_root("mke2fs", "-q", "-t", "ext4", "-d", str(tree), str(disk / "disk.img"), DISK_SIZE), scratch)
     (config,) = (tree / "boot").glob("config-*")
     # An initial RAM disk doubles the time of a boot.  Only a kernel that cannot read its disk by itself gets one.
-    alone = {"CONFIG_BLK_DEV_NVME=y", "CONFIG_EXT4_FS=y"} <= set(config.read_text().splitlines())
-    for name in ("vmlinuz",) if alone else ("vmlinuz", "initrd.img"):
+    self_contained = {"CONFIG_BLK_DEV_NVME=y", "CONFIG_EXT4_FS=y"} <= set(config.read_text().splitlines())
+    for name in ("vmlinuz",) if self_contained else ("vmlinuz", "initrd.img"):
         (file,) = (tree / "boot").glob(f"{name}-*")
         file.rename(disk / name)
 
@@ -167,10 +168,10 @@ class Image:
 
     @property
     def size_bytes(self) -> int:
-        done = subprocess.run(
+        result = subprocess.run(
             as_root("du", "-sxB1", str(self.path)), capture_output=True, text=True, timeout=120, check=False
         )
-        return int(done.stdout.split()[0]) if done.stdout else 0
+        return int(result.stdout.split()[0]) if result.stdout else 0
 
     def remove(self) -> None:
         """Remove its files.  Raises UsageError if hosts use them."""
@@ -182,7 +183,7 @@ class Image:
                 f"hosts use the image {self.path.name}", remedy="`onethrone hosts list` shows them."
             ) from None
         else:
-            with _unfinished() as scratch:
+            with _scratch_dir() as scratch:
                 self.path.rename(scratch / "files")
         finally:
             os.close(lock)
@@ -190,31 +191,35 @@ class Image:
 
 def built() -> list[Image]:
     """All images that this machine has."""
-    kept = _kept()
-    return [Image(path) for path in sorted(kept.iterdir()) if not path.name.startswith(".")] if kept.is_dir() else []
+    images_dir = _images_dir()
+    return (
+        [Image(path) for path in sorted(images_dir.iterdir()) if not path.name.startswith(".")]
+        if images_dir.is_dir()
+        else []
+    )
 
 
-def _kept() -> Path:
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "onethrone" / "images"
+def _images_dir() -> Path:
+    return user_dirs.cache() / "images"
 
 
 @contextlib.contextmanager
-def _unfinished() -> Iterator[Path]:
+def _scratch_dir() -> Iterator[Path]:
     """A folder beside the images, which is gone after the block; so is what others left there who were killed."""
-    kept = _kept()
-    folder = kept / f"{_UNFINISHED}{secrets.token_hex(4)}"
+    images_dir = _images_dir()
+    folder = images_dir / f"{_SCRATCH_PREFIX}{secrets.token_hex(4)}"
     try:
         folder.mkdir(parents=True)
     except OSError as error:
-        raise UsageError(f"images cannot be kept in {kept}: {error.strerror}") from None
+        raise UsageError(f"images cannot be kept in {images_dir}: {error.strerror}") from None
     lock = os.open(folder, os.O_RDONLY)
     fcntl.flock(lock, fcntl.LOCK_EX)
     try:
         yield folder
     finally:
         os.close(lock)
-        for left in kept.glob(f"{_UNFINISHED}*"):
-            _remove_unless_locked(left)
+        for stale in images_dir.glob(f"{_SCRATCH_PREFIX}*"):
+            _remove_unless_locked(stale)
 
 
 def _remove_unless_locked(folder: Path) -> None:
@@ -227,14 +232,14 @@ def _remove_unless_locked(folder: Path) -> None:
             os.close(lock)
 
 
-def _ended(process: subprocess.Popen[bytes]) -> int:
+def _wait(process: subprocess.Popen[bytes]) -> int:
     """Its exit status.  Raises TimeoutExpired; whatever is raised, it has ended by then, and cleaned up if it could."""
     try:
         return process.wait(BUILD_DEADLINE_S + 60)  # mmdebstrap has a deadline of its own
-    except BaseException:  # Ctrl-C, too: in a session of its own it does not hear that
+    except BaseException:  # Ctrl-C, too: in a session of its own it does not receive that
         process.terminate()
         try:
-            process.wait(ENDS_S)
+            process.wait(CLEANUP_S)
         except subprocess.TimeoutExpired:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
@@ -245,23 +250,23 @@ def _run(command: Sequence[str], scratch: Path) -> None:
     """Raises UsageError with the reason that the command gives."""
     # /var/tmp: the users of a namespace of ours have to reach the files, and may not enter our home.
     environment = os.environ | {"PATH": PATH, "LC_ALL": "C.UTF-8", "TMPDIR": "/var/tmp"}
-    with tempfile.TemporaryFile(dir=scratch) as said:
+    with tempfile.TemporaryFile(dir=scratch) as output:
         try:
-            code = _ended(
+            code = _wait(
                 subprocess.Popen(
                     command,
                     stdin=subprocess.DEVNULL,
-                    stdout=said,
-                    stderr=said,
+                    stdout=output,
+                    stderr=output,
                     env=environment,
                     start_new_session=True,  # an mmdebstrap that fails sends SIGHUP to its whole group
                 )
             )
         except subprocess.TimeoutExpired as error:
             raise UsageError(f"no image can be made: {command[0]} took longer than {error.timeout:.0f} s") from None
-        said.seek(0)
-        lines = said.read().decode(errors="replace").splitlines()
+        output.seek(0)
+        lines = output.read().decode(errors="replace").splitlines()
     if code:
         reasons = [line for line in lines if line.startswith(("dpkg: error", "E:", "tar:"))] or lines[-1:]
-        why = reasons[0].removeprefix("E: ")[:300] if reasons else f"{command[0]} ended with {code}"
-        raise UsageError(f"no image can be made: {why}")
+        reason = reasons[0].removeprefix("E: ")[:300] if reasons else f"{command[0]} ended with {code}"
+        raise UsageError(f"no image can be made: {reason}")

@@ -4,8 +4,8 @@
         subprocess.run(["ssh", "-F", lab.ssh_config, "n1", "hostname"])
 
 `LabProvisioner` is the lab behind the seam (`base.Provisioner`), under the scheme "lab".  This module starts a lab's
-warden, writes the hosts' files, finds labs among the processes and ends them.  What a host is made of, and why nothing
-is left behind, stands in `warden`.
+supervisor, writes the hosts' files, finds labs among the processes and ends them.  What a host is made of, and why
+nothing is left behind, is explained in `supervisor`.
 """
 
 from __future__ import annotations
@@ -45,11 +45,13 @@ from onethrone.harness.hosts.provision.linux import PATH, as_root
 NETWORK = "10.42.0"
 UP_DEADLINE_S = 40.0
 DOWN_DEADLINE_S = 30.0
-PLACE, PREFIX = Path("/var/tmp"), "onethrone-lab-"
+DEFAULT_PARENT, PREFIX = Path("/var/tmp"), "onethrone-lab-"
 """Where labs are by default.  Not in /tmp, which may be in memory: a lab's files belong on a real disk."""
 
-_WARDEN = (sys.executable, "-P", "-s", "-S", "-m", supervisor.__name__)
-"""The warden's program.  It finds the code that is running here, and takes nothing from the current folder."""
+_SUPERVISOR = (sys.executable, "-P", "-s", "-S", "-m", supervisor.__name__)
+"""The supervisor's program.  It finds the code that is running here, and takes nothing from the current folder."""
+_SUPERVISOR_MODULES = (supervisor.__name__.encode(), b"harness.hosts.provision.warden")
+"""What identifies a supervisor's command line: ours, or that of 0.2, whose labs may still be up."""
 _ENVIRONMENT = {"PATH": PATH, "LC_ALL": "C.UTF-8", "PYTHONPATH": str(Path(onethrone.__file__).parents[1])}
 TOOLS = (
     MissingTool("ip", "the hosts' network", "iproute2"),
@@ -70,11 +72,11 @@ class Lab:
     directory: Path
     hosts: dict[str, str]
     pids: dict[str, int]
-    warden_pid: int
+    supervisor_pid: int
     creator: int
-    """The process that this lab ends with; 0 for one that stands until it is ended."""
+    """The process that this lab ends with; 0 for one that is persistent."""
     scheme: str = "lab"
-    """Of which kind its hosts are: a key of `warden.MAKERS`."""
+    """Of which kind its hosts are: a key of `supervisor.FACTORIES`."""
     _process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
 
     @property
@@ -104,18 +106,18 @@ class Lab:
         """
         if not 1 <= hosts <= HOSTS_MAX:
             raise UsageError(f"a lab of {hosts} hosts", remedy=f"Ask for 1 to {HOSTS_MAX}.")
-        path = _choose(directory)
-        for other in PLACE.glob(f"{PREFIX}*"):
+        path = _choose_directory(directory)
+        for other in DEFAULT_PARENT.glob(f"{PREFIX}*"):
             if supervisor.is_abandoned(str(other)):
                 _sweep(other)
-        creator, ready_s = os.getpid() if ephemeral else 0, supervisor.MAKERS[scheme].READY_DEADLINE_S
-        words = ["serve", str(path), str(hosts), NETWORK, str(creator), scheme, image]
-        with tempfile.TemporaryFile() as complaints:
+        creator, ready_s = os.getpid() if ephemeral else 0, supervisor.FACTORIES[scheme].READY_DEADLINE_S
+        argv = ["serve", str(path), str(hosts), NETWORK, str(creator), scheme, image]
+        with tempfile.TemporaryFile() as stderr:
             process = subprocess.Popen(
-                as_root(*_WARDEN, *words),
+                as_root(*_SUPERVISOR, *argv),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                stderr=complaints,
+                stderr=stderr,
                 # Ctrl-C is for the controller, who still needs its hosts to put everything right.
                 start_new_session=True,
                 env=_ENVIRONMENT,
@@ -124,11 +126,11 @@ class Lab:
             assert process.stdout is not None
             try:
                 with process.stdin, process.stdout:
-                    _hear(process.stdout, "watching", complaints, path, UP_DEADLINE_S)
+                    _read_message(process.stdout, "watching", stderr, path, UP_DEADLINE_S)
                     lab_files.write_files(path, _addresses(hosts), scheme)
                     process.stdin.write(b"go\n")
                     process.stdin.flush()
-                    pids = _in_order(_hear(process.stdout, "hosts", complaints, path, ready_s + 10))
+                    pids = _in_order(_read_message(process.stdout, "hosts", stderr, path, ready_s + 10))
                 lab = cls(path, _addresses(hosts), pids, process.pid, creator, scheme, process)
                 lab_files.write_ssh_config(lab.ssh_config, lab.hosts, pids, scheme)
             except BaseException:  # Ctrl-C, too: nobody else ends these hosts
@@ -151,27 +153,27 @@ class Lab:
             pids = _in_order(facts["hosts"])
         except (OSError, ValueError, KeyError):
             raise UsageError(
-                "no lab is up here", where=str(path), remedy="`onethrone lab list` names those that are."
+                "no lab is up here", where=str(path), remedy="`onethrone hosts list` names those that are."
             ) from None
         lab = cls(
-            path, _addresses(len(pids)), pids, int(facts["warden"]), int(facts["creator"]), facts.get("scheme", "lab")
+            path, _addresses(len(pids)), pids, _supervisor_pid(facts), int(facts["creator"]), facts.get("scheme", "lab")
         )
-        if not _is_warden(lab.warden_pid, path):
+        if not _is_supervisor(lab.supervisor_pid, path):
             raise UsageError(
                 "the lab here has died",
                 where=str(path),
-                remedy=f"`onethrone lab down --dir {path}` removes what is left of it.",
+                remedy=f"`onethrone hosts down --dir {path}` removes what is left of it.",
             )
         return lab
 
     def down(self) -> None:
         """End the lab: on return its processes, namespaces and files are gone.  Ending it twice is allowed."""
-        end(self.directory, self.warden_pid)
+        end(self.directory, self.supervisor_pid)
         if self._process is not None:
             try:
                 self._process.wait(DOWN_DEADLINE_S)
             except subprocess.TimeoutExpired:
-                raise HarnessError(f"the lab in {self.directory} did not end (process {self.warden_pid})") from None
+                raise HarnessError(f"the lab in {self.directory} did not end (process {self.supervisor_pid})") from None
 
     def __enter__(self) -> Lab:
         return self
@@ -185,12 +187,12 @@ class Lab:
 def running() -> list[Lab]:
     """The labs that are up on this machine and can be seen by this user, found among the processes, not in a file."""
     pids = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdigit()]
-    # A warden's descendants are forks, with the same command line.
-    processes = {pid: path for pid in pids if (path := _warden_directory(pid)) is not None}
+    # A supervisor's descendants are forks, with the same command line.
+    processes = {pid: path for pid in pids if (path := _supervisor_directory(pid)) is not None}
     labs = []
     for pid, path in processes.items():
         with contextlib.suppress(UsageError):
-            if (lab := Lab.open(path)).warden_pid == pid:
+            if (lab := Lab.open(path)).supervisor_pid == pid:
                 labs.append(lab)
                 continue
         with contextlib.suppress(OSError, ValueError):  # it has ended, or is another user's
@@ -199,34 +201,36 @@ def running() -> list[Lab]:
 
 
 def _without_files(pid: int, processes: Mapping[int, Path]) -> list[Lab]:
-    """The lab of this process, if it is a warden whose directory was deleted.  Nobody can reach its hosts."""
+    """The lab of this process, if it is a supervisor whose directory was deleted.  Nobody can reach its hosts."""
     path = processes[pid]
     if processes.get(_parent(Path(f"/proc/{pid}"))) == path:
         return []
-    with contextlib.suppress(FileNotFoundError):  # as the warden sees it: it may have a file system of its own
-        if json.loads(Path(f"/proc/{pid}/root{path}/lab.json").read_text()).get("warden") == pid:
+    with contextlib.suppress(
+        FileNotFoundError, KeyError
+    ):  # as the supervisor sees it: it may have a file system of its own
+        if _supervisor_pid(json.loads(Path(f"/proc/{pid}/root{path}/lab.json").read_text())) == pid:
             return []
     if not any(_parent(Path(f"/proc/{other}")) == pid for other in processes if processes[other] == path):
         return []  # it has no hosts: it is about to make its directory, or has just removed it
-    _, hosts, _, creator, scheme, *_ = _warden_arguments(pid)
+    _, hosts, _, creator, scheme, *_ = _supervisor_arguments(pid)
     return [Lab(path, _addresses(int(hosts)), {}, pid, int(creator), scheme)]
 
 
-def end(directory: Path, warden_pid: int | None = None) -> None:
+def end(directory: Path, supervisor_pid: int | None = None) -> None:
     """End the lab in `directory`, or remove what is left of one whose processes were killed."""
-    if warden_pid is None:
+    if supervisor_pid is None:
         try:
-            warden_pid = int(json.loads((directory / "lab.json").read_text())["warden"])
+            supervisor_pid = _supervisor_pid(json.loads((directory / "lab.json").read_text()))
         except OSError:
-            warden_pid = None
+            supervisor_pid = None
         except (ValueError, KeyError, TypeError):
-            what = "its lab.json is not a lab's, so nothing was removed"
-            raise UsageError(what, where=str(directory), remedy="`onethrone hosts list` shows what is up.") from None
-    if warden_pid is not None and _is_warden(warden_pid, directory):
+            problem = "its lab.json is not a lab's, so nothing was removed"
+            raise UsageError(problem, where=str(directory), remedy="`onethrone hosts list` shows what is up.") from None
+    if supervisor_pid is not None and _is_supervisor(supervisor_pid, directory):
         with contextlib.suppress(ProcessLookupError):
-            os.kill(warden_pid, signal.SIGTERM)
+            os.kill(supervisor_pid, signal.SIGTERM)
         until = time.monotonic() + DOWN_DEADLINE_S
-        while _is_warden(warden_pid, directory) and time.monotonic() < until:
+        while _is_supervisor(supervisor_pid, directory) and time.monotonic() < until:
             time.sleep(0.005)
     if (directory / "lab.json").exists():
         _sweep(directory)
@@ -238,8 +242,8 @@ def end(directory: Path, warden_pid: int | None = None) -> None:
 
 def _sweep(directory: Path) -> None:
     # Files of a lab made without root belong to sub-ids, which only its user namespace may remove.
-    command = as_root(*_WARDEN, "sweep", str(directory))
-    with contextlib.suppress(subprocess.TimeoutExpired):  # its mark goes last, so the next sweep continues
+    command = as_root(*_SUPERVISOR, "sweep", str(directory))
+    with contextlib.suppress(subprocess.TimeoutExpired):  # its marker goes last, so the next sweep continues
         subprocess.run(command, timeout=DOWN_DEADLINE_S, check=False, env=_ENVIRONMENT)
 
 
@@ -250,8 +254,8 @@ class LabProvisioner:
     tools: tuple[MissingTool, ...] = (*TOOLS, MissingTool("sshd", "each host's login", "openssh-server"))
 
     def __init__(self) -> None:
-        self._made: dict[Path, Lab] = {}
-        """The labs of this process, whose wardens are its children and have to be waited for."""
+        self._labs: dict[Path, Lab] = {}
+        """The labs of this process, whose supervisors are its children and have to be waited for."""
 
     def parse(self, text: str) -> HostSpec:
         """ "lab:5" is five hosts, n1 to n5."""
@@ -265,7 +269,7 @@ class LabProvisioner:
     def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
         """Make a lab; see `Lab.up` for the errors."""
         lab = Lab.up(len(spec.names), directory, ephemeral=not persistent, scheme=self.scheme, image=self.image(spec))
-        self._made[lab.directory] = lab
+        self._labs[lab.directory] = lab
         return _hosts(lab)
 
     def image(self, spec: HostSpec) -> str:
@@ -275,23 +279,23 @@ class LabProvisioner:
     def down(self, directory: Path) -> bool:
         """End the lab in `directory`, or remove what is left of one whose processes were killed."""
         path = directory.resolve()
-        lab = self._made.pop(path, None)
+        lab = self._labs.pop(path, None)
         if lab is not None:
             lab.down()
             return True
-        marked = (path / "lab.json").exists()
-        if marked:
+        has_marker = (path / "lab.json").exists()
+        if has_marker:
             end(path)
         without_files = [lab for lab in running() if lab.directory == path and not lab.pids]
         for lab in without_files:
             lab.down()
-        return marked or bool(without_files)
+        return has_marker or bool(without_files)
 
     def list(self) -> Sequence[RunningHosts]:
         """The labs that are up, each with the processes that made it for themselves or are logged in to its hosts."""
         return [
             RunningHosts(
-                lab.directory, _hosts(lab), lab.creator, tuple(f"process {pid} ({_words(pid)})" for pid in users)
+                lab.directory, _hosts(lab), lab.creator, tuple(f"process {pid} ({_command_line(pid)})" for pid in users)
             )
             for lab in running()
             if lab.scheme == self.scheme
@@ -303,8 +307,8 @@ PROVISIONER = LabProvisioner()
 
 
 def _hosts(lab: Lab) -> Hosts:
-    # Without root, most of their processes belong to other users, over whom only the lab's own root has power.
-    inside = next(iter(lab.pids.values()), lab.warden_pid)
+    # Without root, most of their processes belong to other users, which only the lab's own root may signal.
+    inside = next(iter(lab.pids.values()), lab.supervisor_pid)
     entry = () if os.geteuid() == 0 else ("nsenter", "-U", "-t", str(inside))
     command = (*entry, sys.executable, "-P", "-s", "-S", "-m", power.__name__, str(lab.directory))
     capabilities = ("freeze", "power") if lab.scheme == "vms" else ("freeze",)
@@ -313,12 +317,12 @@ def _hosts(lab: Lab) -> Hosts:
 
 def _logged_in(lab: Lab) -> Iterator[int]:
     """The processes that have an SSH connection to a host of this lab: the parents of their ProxyCommands."""
-    ways_in = {lab_files.LOGIN.format(pid=pid).encode() for pid in lab.pids.values()}
+    login_names = {lab_files.LOGIN.format(pid=pid).encode() for pid in lab.pids.values()}
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
             with contextlib.suppress(OSError):  # it has ended
-                words = (entry / "cmdline").read_bytes().split(b"\0")
-                if ways_in.intersection(words):
+                argv = (entry / "cmdline").read_bytes().split(b"\0")
+                if login_names.intersection(argv):
                     yield _parent(entry)
 
 
@@ -327,14 +331,14 @@ def _parent(process: Path) -> int:
     return int((process / "stat").read_text().rpartition(")")[2].split()[1])
 
 
-def _words(pid: int) -> str:
+def _command_line(pid: int) -> str:
     """A process's command line, as far as it helps to recognise it."""
     try:
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
+        argv = Path(f"/proc/{pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
     except OSError:
         return "it has just ended"
-    name = os.path.basename(os.fsdecode(words[0]))
-    return " ".join([name, *map(os.fsdecode, words[1:])])[:120]
+    name = os.path.basename(os.fsdecode(argv[0]))
+    return " ".join([name, *map(os.fsdecode, argv[1:])])[:120]
 
 
 def _in_order(pids: dict[str, int]) -> dict[str, int]:
@@ -345,33 +349,38 @@ def _addresses(hosts: int) -> dict[str, str]:
     return {f"n{number}": f"{NETWORK}.{number}" for number in range(1, hosts + 1)}
 
 
-def _warden_directory(pid: int) -> Path | None:
-    """The directory of the lab that this process is the warden of; None when it is not one, or has ended."""
-    arguments = _warden_arguments(pid)
+def _supervisor_directory(pid: int) -> Path | None:
+    """The directory of the lab that this process is the supervisor of; None when it is not one, or has ended."""
+    arguments = _supervisor_arguments(pid)
     return Path(arguments[0]) if arguments else None
 
 
-def _warden_arguments(pid: int) -> list[str]:
-    """The words after `serve` in a warden's command line; none for any other process."""
+def _supervisor_arguments(pid: int) -> list[str]:
+    """The arguments after `serve` in a supervisor's command line; none for any other process."""
     try:
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except OSError:
         return []
-    marks = [at for at, word in enumerate(words) if word == b"serve" and words[at - 1] == supervisor.__name__.encode()]
-    return list(map(os.fsdecode, words[marks[0] + 1 :])) if marks and not words[0].endswith(b"unshare") else []
+    positions = [at for at, argument in enumerate(argv) if argument == b"serve" and argv[at - 1] in _SUPERVISOR_MODULES]
+    return list(map(os.fsdecode, argv[positions[0] + 1 :])) if positions and not argv[0].endswith(b"unshare") else []
 
 
-def _is_warden(pid: int, directory: Path) -> bool:
-    return _warden_directory(pid) == directory
+def _supervisor_pid(marker: Mapping[str, Any]) -> int:
+    """The supervisor that a `lab.json` names, in 0.2 as "warden".  Raises KeyError, TypeError or ValueError."""
+    return int(marker["supervisor" if "supervisor" in marker else "warden"])
+
+
+def _is_supervisor(pid: int, directory: Path) -> bool:
+    return _supervisor_directory(pid) == directory
 
 
 # --- before the first process -----------------------------------------------------------------------------------------
 
 
-def _choose(directory: Path | str | None) -> Path:
-    """A directory for the lab, that is not there yet, or is empty.  The warden makes it."""
+def _choose_directory(directory: Path | str | None) -> Path:
+    """A directory for the lab, that is not there yet, or is empty.  The supervisor makes it."""
     if directory is None:
-        return PLACE / f"{PREFIX}{secrets.token_hex(6)}"
+        return DEFAULT_PARENT / f"{PREFIX}{secrets.token_hex(6)}"
     path = Path(os.path.realpath(directory))
     if any(character.isspace() or character in ":,\"'%$\\" for character in str(path)):
         remedy = "Choose one without spaces, quotes, and the characters : , % $ \\"
@@ -379,48 +388,48 @@ def _choose(directory: Path | str | None) -> Path:
     if Path("/var/lib") in (path, *path.parents):
         raise UsageError("a lab cannot be kept below /var/lib, which its hosts see", where=str(path))
     try:
-        taken = next(path.iterdir(), None) if path.exists() else None
+        entry = next(path.iterdir(), None) if path.exists() else None
     except OSError as error:
-        what = f"no lab can be kept here: {error.strerror}"
-        raise UsageError(what, where=str(path), remedy="Choose another --dir.") from None
-    if taken is not None:
+        problem = f"no lab can be kept here: {error.strerror}"
+        raise UsageError(problem, where=str(path), remedy="Choose another --dir.") from None
+    if entry is not None:
         is_lab = (path / "lab.json").exists()
-        remedy = f"`onethrone lab down --dir {path}` ends it." if is_lab else "Choose another --dir."
-        what = "a lab is here already" if is_lab else f"the directory is not empty: {taken.name} is in it"
-        raise UsageError(what, where=str(path), remedy=remedy)
+        remedy = f"`onethrone hosts down --dir {path}` ends it." if is_lab else "Choose another --dir."
+        problem = "a lab is here already" if is_lab else f"the directory is not empty: {entry.name} is in it"
+        raise UsageError(problem, where=str(path), remedy=remedy)
     return path
 
 
-def _hear(stdout: IO[bytes], word: str, complaints: IO[bytes], path: Path, deadline_s: float) -> Any:
-    """What the warden says next, which is to be `word`; anything else is the reason why there is no lab."""
+def _read_message(stdout: IO[bytes], key: str, stderr: IO[bytes], path: Path, deadline_s: float) -> Any:
+    """The value of `key` in the supervisor's next message.  Any other message is the reason why there is no lab."""
     ready, _, _ = select.select([stdout], [], [], deadline_s)
     line = stdout.readline() if ready else b""
     answer = json.loads(line) if line else {}
-    if word in answer:
-        return answer[word]
+    if key in answer:
+        return answer[key]
     if answer.get("taken"):
         raise UsageError(f"no lab can be kept here: {answer['error']}", where=str(path), remedy="Choose another --dir.")
-    complaints.seek(0)
-    said = complaints.read().decode(errors="replace").strip()
+    stderr.seek(0)
+    output = stderr.read().decode(errors="replace").strip()
     with contextlib.suppress(OSError):
-        said += (path / "lab.log").read_text(errors="replace").strip()
-    raise _why_not(answer.get("error") or said or f"nothing was heard of it within {deadline_s:.0f} s")
+        output += (path / "lab.log").read_text(errors="replace").strip()
+    raise _startup_error(answer.get("error") or output or f"it reported nothing within {deadline_s:.0f} s")
 
 
 # --- when it does not work --------------------------------------------------------------------------------------------
 
 
-def _why_not(complaint: str) -> Exception:
-    """What keeps this machine from making a lab, in words, with the remedy."""
-    if complaint.startswith(container_host.NO_ENGINE):
-        return UsageError(complaint, remedy="Install podman and crun, or use --hosts lab:5, which needs neither.")
+def _startup_error(message: str) -> Exception:
+    """The error for a lab that did not start, with the remedy."""
+    if message.startswith(container_host.NO_ENGINE):
+        return UsageError(message, remedy="Install podman and crun, or use --hosts lab:5, which needs neither.")
     if os.geteuid() == 0:
-        if "ermission" in complaint or "not permitted" in complaint:
+        if "ermission" in message or "not permitted" in message:
             return UsageError(
-                f"root may not make namespaces here: {complaint}",
+                f"root may not make namespaces here: {message}",
                 remedy="In a container, start it with --privileged.",
             )
-        return HarnessError(f"the lab did not come up: {complaint}")
+        return HarnessError(f"the lab did not come up: {message}")
     user = pwd.getpwuid(os.geteuid()).pw_name if _has_name() else str(os.geteuid())
     remedies = []
     for name in ("/etc/subuid", "/etc/subgid"):
@@ -436,7 +445,7 @@ def _why_not(complaint: str) -> Exception:
             if Path("/proc/sys", setting).read_text().strip() == bad:
                 remedies.append(f"allow user namespaces, as root: sysctl -w {setting.replace('/', '.')}={good}")
     remedies.append("or run as root" if remedies else "Run as root, or find out what forbids user namespaces here.")
-    return UsageError(f"a lab cannot be made without root here: {complaint}", remedy="; ".join(remedies))
+    return UsageError(f"a lab cannot be made without root here: {message}", remedy="; ".join(remedies))
 
 
 def _has_name() -> bool:

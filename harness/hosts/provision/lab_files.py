@@ -44,7 +44,7 @@ Host {name}
   UserKnownHostsFile {directory}/known_hosts
   GlobalKnownHostsFile /dev/null
   StrictHostKeyChecking yes
-  ProxyCommand {nsenter} {user}-F -t {pid} {way_in}
+  ProxyCommand {nsenter} {user}-F -t {pid} {arguments}
 
 """
 
@@ -54,7 +54,7 @@ LOGIN = "login-to-{pid}"
 when its child is stopped, and never goes on."""
 _WAITING = f"""/bin/sh -c '"$@"; exit' {LOGIN}"""
 
-_WAYS_IN = {
+_PROXY_ARGUMENTS = {
     "lab": "-m -u -i -n -p -- {waiting} {sshd} -i -f /etc/ssh/sshd_config -E /var/log/sshd.log",
     "containers": "-n -p -- {waiting} {nc} -N 127.0.0.1 22",
     "vms": "-n -p -- {waiting} {nc} -N {address} 22",
@@ -74,28 +74,28 @@ def write_files(path: Path, hosts: Mapping[str, str], scheme: str) -> None:
     (path / "known_hosts").write_text("".join(f"{name},{address} {public[name]}\n" for name, address in hosts.items()))
     own_lines = "".join(f"{address} {name}\n" for name, address in hosts.items())
     for name in hosts:
-        own = path / "hosts" / name
+        host_dir = path / "hosts" / name
         for part in ("ssh", "etc", "state"):
-            (own / part).mkdir(parents=True)
-        (own / "ssh" / "sshd_config").write_text(_SSHD_CONFIG)
-        (own / "ssh" / "authorized_keys").write_text(public["id_ed25519"] + "\n")
-        (keys / name).rename(own / "ssh" / "ssh_host_ed25519_key")
-        (keys / f"{name}.pub").rename(own / "ssh" / "ssh_host_ed25519_key.pub")
-        (own / "etc" / "hosts").write_text(f"127.0.0.1 localhost\n{own_lines}")
+            (host_dir / part).mkdir(parents=True)
+        (host_dir / "ssh" / "sshd_config").write_text(_SSHD_CONFIG)
+        (host_dir / "ssh" / "authorized_keys").write_text(public["id_ed25519"] + "\n")
+        (keys / name).rename(host_dir / "ssh" / "ssh_host_ed25519_key")
+        (keys / f"{name}.pub").rename(host_dir / "ssh" / "ssh_host_ed25519_key.pub")
+        (host_dir / "etc" / "hosts").write_text(f"127.0.0.1 localhost\n{own_lines}")
         if scheme == "lab":
-            _write_places(own)
-            _write_users(own / "etc", name)
+            _write_folders(host_dir)
+            _write_users(host_dir / "etc", name)
 
 
-def _write_places(own: Path) -> None:
+def _write_folders(host_dir: Path) -> None:
     """The folders that a host of the lab may write to."""
     for part in (*lab_host.OWN_DIRECTORIES, "var-lib/onethrone"):
-        (own / part).mkdir(parents=True, exist_ok=True)
+        (host_dir / part).mkdir(parents=True, exist_ok=True)
     for part in ("tmp", "var-tmp"):
-        (own / part).chmod(0o1777)
-    (own / "root").chmod(0o700)
+        (host_dir / part).chmod(0o1777)
+    (host_dir / "root").chmod(0o700)
     # sshd locks itself into this one; it must be root's alone.
-    (own / "run" / "sshd").mkdir(mode=0o755)
+    (host_dir / "run" / "sshd").mkdir(mode=0o755)
 
 
 def _write_users(etc: Path, name: str) -> None:
@@ -112,7 +112,7 @@ def _write_users(etc: Path, name: str) -> None:
 
 def _generate_keys(files: dict[str, Path]) -> dict[str, str]:
     """Make a key pair at each path, all at once; the public halves, by name."""
-    makers = {
+    processes = {
         name: subprocess.Popen(
             ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", name, "-f", str(file)],
             stdin=subprocess.DEVNULL,
@@ -122,10 +122,10 @@ def _generate_keys(files: dict[str, Path]) -> dict[str, str]:
         for name, file in files.items()
     }
     public = {}
-    for name, maker in makers.items():
-        _, complaint = maker.communicate(timeout=KEYS_DEADLINE_S)
-        if maker.returncode != 0:
-            raise HarnessError(f"ssh-keygen: {complaint.decode(errors='replace').strip()}")
+    for name, process in processes.items():
+        _, stderr = process.communicate(timeout=KEYS_DEADLINE_S)
+        if process.returncode != 0:
+            raise HarnessError(f"ssh-keygen: {stderr.decode(errors='replace').strip()}")
         public[name] = files[name].with_name(files[name].name + ".pub").read_text().strip()
     return public
 
@@ -141,7 +141,9 @@ def write_ssh_config(path: Path, hosts: Mapping[str, str], pids: Mapping[str, in
             nsenter=shutil.which("nsenter", path=PATH),
             user="" if os.geteuid() == 0 else "-U ",
             pid=pids[name],
-            way_in=_WAYS_IN[scheme].format(waiting=_WAITING.format(pid=pids[name]), address=address, **tools),
+            arguments=_PROXY_ARGUMENTS[scheme].format(
+                waiting=_WAITING.format(pid=pids[name]), address=address, **tools
+            ),
         )
         for name, address in hosts.items()
     )

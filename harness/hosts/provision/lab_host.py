@@ -43,7 +43,7 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
     linux.ip(
         [
             "link set lo up",
-            # The other end is put into the namespace of process 1 of the lab: the keeper.
+            # The other end is put into the namespace of process 1 of the lab: its init.
             f"link add eth0 address 02:00:0a:2a:00:{number:02x} type veth peer name {name} netns 1",
             f"addr add {network}.{number}/24 dev eth0",
             "link set eth0 up",
@@ -56,7 +56,7 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
         socket.sethostname(name)
         _mount_host(os.path.join(directory, "hosts", name))
         report.send(f"ready {name}".encode())
-    except BaseException as error:  # noqa: BLE001 - a process of its own: its failure is told, and ends it
+    except BaseException as error:  # noqa: BLE001 - a process of its own: it reports its failure, and exits
         report.send(f"failed {name}: {error}".encode())
         os._exit(1)
     report.close()
@@ -79,14 +79,14 @@ def _rebuild_var_lib() -> None:
     linux.set_read_only("/var/lib", read_only=True, recursive=True)
 
 
-def _mount_host(own: str) -> None:
+def _mount_host(host_dir: str) -> None:
     # Held open because /tmp and /root may hide the lab's directory a few lines below.
     held: list[tuple[int, str]] = [
-        (os.open(os.path.join(own, part), os.O_PATH), at) for part, at in OWN_DIRECTORIES.items()
+        (os.open(os.path.join(host_dir, part), os.O_PATH), at) for part, at in OWN_DIRECTORIES.items()
     ]
-    held += [(os.open(os.path.join(own, "etc", name), os.O_PATH), f"/etc/{name}") for name in OWN_FILES]
-    skeleton = os.open(os.path.join(own, "var-lib"), os.O_PATH)
-    state = os.open(os.path.join(own, "state"), os.O_PATH)
+    held += [(os.open(os.path.join(host_dir, "etc", name), os.O_PATH), f"/etc/{name}") for name in OWN_FILES]
+    skeleton = os.open(os.path.join(host_dir, "var-lib"), os.O_PATH)
+    state = os.open(os.path.join(host_dir, "state"), os.O_PATH)
 
     linux.set_read_only("/", read_only=True, recursive=True)
     try:

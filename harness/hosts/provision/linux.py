@@ -1,4 +1,8 @@
-"""What Linux offers to make hosts of: namespaces, mounts, interfaces.  Standard library only."""
+"""The Linux calls that hosts are made of: namespaces, mounts and interfaces.  Standard library only.
+
+System calls go through ctypes, never through `os`.  The Pythons of conda-forge and uv are built against old kernel
+headers, and lack newer calls such as `os.pidfd_open` on any kernel.
+"""
 
 from __future__ import annotations
 
@@ -26,19 +30,29 @@ PR_SET_PDEATHSIG = 1
 _SYS_MOUNT_SETATTR = 442
 _AT_FDCWD, _AT_RECURSIVE, _MOUNT_ATTR_RDONLY = -100, 0x8000, 1
 
+_SYS_PIDFD_OPEN = 434  # Linux 5.3; this number, too, is the same everywhere
 IP_DEADLINE_S = 30.0
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Where programs that need root are looked for, whatever the caller's own PATH is."""
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
-def _check(result: int, what: str) -> None:
-    if result != 0:
+def _check(result: int, description: str) -> None:
+    if result < 0:
         number = ctypes.get_errno()
-        raise OSError(number, f"{what}: {os.strerror(number)}")
+        raise OSError(number, f"{description}: {os.strerror(number)}")
 
 
-def unshare(flags: int, what: str) -> None:
-    _check(_LIBC.unshare(flags), f"a new {what} namespace")
+def unshare(flags: int, description: str) -> None:
+    _check(_LIBC.unshare(flags), f"a new {description} namespace")
+
+
+def pidfd_open(pid: int) -> int:
+    """A descriptor that becomes readable when the process exits.  Raises OSError."""
+    descriptor: int = _LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0)
+    _check(descriptor, f"pidfd_open {pid}")
+    return descriptor
 
 
 def die_with_parent() -> None:
@@ -64,7 +78,7 @@ def set_read_only(path: str, read_only: bool, recursive: bool) -> None:
 
 def ip(lines: Sequence[str], inside: int = 0) -> None:
     """Do these in our own network namespace, or in that of the process `inside`."""
-    done = subprocess.run(
+    result = subprocess.run(
         [*(("nsenter", f"--net=/proc/{inside}/ns/net") if inside else ()), "ip", "-batch", "-"],
         input="\n".join(lines) + "\n",
         capture_output=True,
@@ -72,8 +86,8 @@ def ip(lines: Sequence[str], inside: int = 0) -> None:
         timeout=IP_DEADLINE_S,
         check=False,
     )
-    if done.returncode != 0:
-        raise OSError(f"ip: {done.stderr.strip()}")
+    if result.returncode != 0:
+        raise OSError(f"ip: {result.stderr.strip()}")
 
 
 def detach(target: str) -> None:
@@ -82,20 +96,15 @@ def detach(target: str) -> None:
 
 
 def report_ready(report: socket.socket, name: str, pid: int) -> None:
-    """Tell the warden that the host `name` is the process `pid`, as it is numbered here: the kernel translates it."""
-    who = struct.pack("iii", pid, os.getuid(), os.getgid())
-    report.sendmsg([f"ready {name}".encode()], [(socket.SOL_SOCKET, socket.SCM_CREDENTIALS, who)])
+    """Report to the supervisor that the host `name` is the process `pid`, as it is numbered here: the kernel translates
+    it."""
+    credentials = struct.pack("iii", pid, os.getuid(), os.getgid())
+    report.sendmsg([f"ready {name}".encode()], [(socket.SOL_SOCKET, socket.SCM_CREDENTIALS, credentials)])
 
 
 def hold(image: str) -> None:
     """Lock an image, until this process ends, against whoever wants to remove it (`images.Image.remove`)."""
     fcntl.flock(os.open(image, os.O_RDONLY), fcntl.LOCK_SH | fcntl.LOCK_NB)
-
-
-# How programs that need root run on this machine: as root, or as root of namespaces that belong to this user.
-
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""Where such programs are looked for, whatever the caller's own PATH is."""
 
 
 def as_root(*command: str) -> list[str]:

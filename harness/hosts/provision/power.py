@@ -1,9 +1,10 @@
-"""The power over hosts that are made here, as a command (`harness.hosts.power_command.client` has its words).
+"""The power command of the hosts that we create (`harness.hosts.power_command.client` lists the verbs).
 
     python -m onethrone.harness.hosts.provision.power DIRECTORY freeze n1
 
-A virtual machine is asked through qemu's monitor (QMP).  Its power is cut by a reset while it stands still: the memory
-of its kernel is gone, and with it all that was not synced.  The processes of any other host are stopped one by one.
+A virtual machine is controlled through qemu's monitor (QMP).  Its power is cut by a reset while it is stopped: the
+memory of its kernel is gone, and with it all that was not synced.  The processes of any other host are stopped one by
+one.
 """
 
 from __future__ import annotations
@@ -35,11 +36,11 @@ class Monitor:
             os.close(folder)
         self._lines = self._socket.makefile("rb")
         self._lines.readline()
-        self.ask("qmp_capabilities")
+        self.execute("qmp_capabilities")
 
-    def ask(self, what: str) -> Any:
+    def execute(self, command: str) -> Any:
         """Raises OSError."""
-        self._socket.sendall(json.dumps({"execute": what}).encode() + b"\n")
+        self._socket.sendall(json.dumps({"execute": command}).encode() + b"\n")
         while line := self._lines.readline():
             answer = json.loads(line)
             if "return" in answer:
@@ -49,51 +50,51 @@ class Monitor:
         raise OSError("qemu has ended")
 
 
-def of_machine(monitor: Monitor, word: str) -> str:
-    """Carries the word out on a virtual machine; what `status` prints."""
-    if word in ("freeze", "power-off"):
-        monitor.ask("stop")
-    if word == "power-off":
-        monitor.ask("system_reset")
-    if word in ("thaw", "power-on"):
-        monitor.ask("cont")
-    state = monitor.ask("query-status")["status"]
+def control_vm(monitor: Monitor, verb: str) -> str:
+    """Applies the verb to a virtual machine.  Returns its status."""
+    if verb in ("freeze", "power-off"):
+        monitor.execute("stop")
+    if verb == "power-off":
+        monitor.execute("system_reset")
+    if verb in ("thaw", "power-on"):
+        monitor.execute("cont")
+    state = monitor.execute("query-status")["status"]
     return {"running": "running", "paused": "frozen", "prelaunch": "off"}.get(state, str(state))
 
 
-def of_processes(first: int, stopped_file: Path, word: str) -> str:
-    """Carries the word out on all processes of the host whose process 1 is `first`; what `status` prints.
+def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
+    """Applies the verb to all processes of the host whose process 1 is `init_pid`.  Returns its status.
 
     Those that were stopped before, as a fault stops a server, stay stopped when the others go on.
     """
     stopped = json.loads(stopped_file.read_text()) if stopped_file.exists() else []
-    if word == "freeze" and not stopped:
+    if verb == "freeze" and not stopped:
         until = time.monotonic() + STOP_DEADLINE_S
-        while running := [pid for pid in _processes(first) if _state(pid) not in "TZX"]:
+        while running := [pid for pid in _processes(init_pid) if _state(pid) not in "TZX"]:
             if time.monotonic() > until:
                 raise OSError(f"process {running[0]} does not stop")
             stopped = sorted({*stopped, *running})
             stopped_file.write_text(json.dumps(stopped))
             _signal(running, signal.SIGSTOP)
             time.sleep(0.005)
-    elif word == "thaw":
+    elif verb == "thaw":
         _signal(stopped, signal.SIGCONT)
         stopped_file.unlink(missing_ok=True)
         stopped = []
-    elif word in ("power-off", "power-on"):
+    elif verb in ("power-off", "power-on"):
         raise OSError("this host has no power of its own; a virtual machine has (--hosts vms:3)")
     return "frozen" if stopped else "running"
 
 
-def _processes(first: int) -> list[int]:
+def _processes(init_pid: int) -> list[int]:
     """Those in the host's own namespace of processes, and in those below: that is where its process 1 is."""
-    own = os.readlink(f"/proc/{first}/ns/pid")
-    found = []
+    namespace = os.readlink(f"/proc/{init_pid}/ns/pid")
+    pids = []
     for entry in os.listdir("/proc"):
         with contextlib.suppress(OSError):  # it has ended
-            if entry.isdigit() and os.readlink(f"/proc/{entry}/ns/pid") == own:
-                found.append(int(entry))
-    return found
+            if entry.isdigit() and os.readlink(f"/proc/{entry}/ns/pid") == namespace:
+                pids.append(int(entry))
+    return pids
 
 
 def _state(pid: int) -> str:
@@ -109,13 +110,13 @@ def _signal(pids: list[int], number: signal.Signals) -> None:
             os.kill(pid, number)
 
 
-def main(directory: Path, word: str, host: str) -> str:
-    """What `status` prints, after the word was carried out.  Raises OSError, KeyError."""
+def main(directory: Path, verb: str, host: str) -> str:
+    """Apply the verb, and return the host's status.  Raises OSError, KeyError."""
     facts = json.loads((directory / "lab.json").read_text())
     own = directory / "hosts" / host
     if facts.get("scheme") == "vms":
-        return of_machine(Monitor(own / "qmp"), word)
-    return of_processes(facts["hosts"][host], own / "stopped.json", word)
+        return control_vm(Monitor(own / "qmp"), verb)
+    return control_processes(facts["hosts"][host], own / "stopped.json", verb)
 
 
 if __name__ == "__main__":

@@ -25,6 +25,7 @@ from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Provisioner,
 
 GROUP = "onethrone.hosts"
 
+_REQUIRED = ("scheme", "parse", "missing_tools", "up", "down", "list")
 _EXISTING = "ssh"
 _OURS = {
     "lab": "onethrone.harness.hosts.provision.lab:PROVISIONER",
@@ -38,7 +39,7 @@ _OURS = {
 @cache
 def schemes() -> tuple[str, ...]:
     """Every scheme that is known, ours first."""
-    return tuple(dict.fromkeys([*_OURS, *(found.name for found in entry_points(group=GROUP))]))
+    return tuple(dict.fromkeys([*_OURS, *(entry.name for entry in entry_points(group=GROUP))]))
 
 
 @cache
@@ -48,13 +49,13 @@ def provisioner(scheme: str) -> Provisioner:
         module, _, attribute = _OURS[scheme].partition(":")
         ours: Provisioner = getattr(importlib.import_module(module), attribute)
         return ours
-    found = list(entry_points(group=GROUP, name=scheme))
-    if not found:
+    entries = list(entry_points(group=GROUP, name=scheme))
+    if not entries:
         raise UsageError(f"there is no kind of host {scheme!r}{_nearest(scheme)}")
-    if len(found) > 1:
-        places = " and ".join(one.value for one in found)
-        raise UsageError(f"two packages make {scheme} hosts: {places}", remedy="Uninstall one of them.")
-    return _load(found[0])
+    if len(entries) > 1:
+        targets = " and ".join(entry.value for entry in entries)
+        raise UsageError(f"two packages make {scheme} hosts: {targets}", remedy="Uninstall one of them.")
+    return _load(entries[0])
 
 
 def parse(text: str, ssh_config: Path | None = None) -> HostSpec:
@@ -81,18 +82,18 @@ def up(
 ) -> Hosts:
     """Make the hosts, after this machine was found to have what that takes.  See `Provisioner.up` for the errors.
 
-    `say` is told what takes long.
+    `log` receives a message if it will take long.
     """
-    maker = provisioner(spec.scheme)
-    refuse_missing(maker.scheme, maker.missing_tools())
-    if isinstance(maker, SupportsBuild) and (what := maker.pending_build(spec)):
-        log(what)
-    return maker.up(spec, directory, persistent=persistent)
+    chosen = provisioner(spec.scheme)
+    refuse_missing(chosen.scheme, chosen.missing_tools())
+    if isinstance(chosen, SupportsBuild) and (message := chosen.pending_build(spec)):
+        log(message)
+    return chosen.up(spec, directory, persistent=persistent)
 
 
 @contextlib.contextmanager
 def hosts_for(spec: HostSpec, log: Callable[[str], object] = str, *, keep: bool = False) -> Iterator[Hosts]:
-    """The hosts for as long as the block lasts, or, to `keep` them, until somebody ends them; for `say` see `up`."""
+    """The hosts for as long as the block lasts, or, to `keep` them, until somebody ends them; for `log` see `up`."""
     hosts = up(spec, persistent=keep and spec.provisioned, log=log)
     try:
         yield hosts
@@ -104,23 +105,29 @@ def hosts_for(spec: HostSpec, log: Callable[[str], object] = str, *, keep: bool 
             provisioner(spec.scheme).down(hosts.directory)
 
 
-def _load(found: EntryPoint) -> Provisioner:
+def _load(entry: EntryPoint) -> Provisioner:
     try:
-        loaded: Provisioner = found.load()
+        loaded: Provisioner = entry.load()
     except Exception as error:  # a package of somebody else's: whatever it raises is a reason why it cannot be used
         raise UsageError(
-            f"{found.value}, which makes {found.name} hosts, cannot be loaded: {describe_unexpected(error)}",
+            f"{entry.value}, which makes {entry.name} hosts, cannot be loaded: {describe_unexpected(error)}",
             remedy="Repair or uninstall the package that declares it.",
         ) from error
-    if loaded.scheme != found.name:
+    if lacking := [name for name in _REQUIRED if not hasattr(loaded, name)]:
         raise UsageError(
-            f"{found.value} calls its scheme {loaded.scheme!r}, and its entry point {found.name!r}",
+            f"{entry.value} is not a provisioner: it has no {', '.join(lacking)}",
+            remedy="See `onethrone.hosts.Provisioner`.  Since 0.3, `missing` is `missing_tools`, and the argument "
+            "`standing` of `up` is `persistent`.",
+        )
+    if loaded.scheme != entry.name:
+        raise UsageError(
+            f"{entry.value} calls its scheme {loaded.scheme!r}, and its entry point {entry.name!r}",
             remedy="They have to be the same: repair the package that declares it.",
         )
     return loaded
 
 
 def _nearest(scheme: str) -> str:
-    known = schemes()
-    close = difflib.get_close_matches(scheme, known, n=1)
-    return f" (did you mean {close[0]}?)" if close else f" (there are: {', '.join(known)})"
+    names = schemes()
+    close = difflib.get_close_matches(scheme, names, n=1)
+    return f" (did you mean {close[0]}?)" if close else f" (there are: {', '.join(names)})"

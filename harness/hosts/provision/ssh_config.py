@@ -28,9 +28,9 @@ class SshConfigProvisioner:
             if ":" in name or name.startswith("-") or any(character.isspace() for character in name):
                 remedy = "Give names; ports and addresses belong in the OpenSSH config (Port, HostName)."
                 raise UsageError(f"{name!r} is not the name of a host", remedy=remedy)
-        twice = [name for name in dict.fromkeys(names) if names.count(name) > 1]
-        if twice:
-            raise UsageError(f"{', '.join(twice)}: a host is named twice", remedy="Name each host once.")
+        duplicates = [name for name in dict.fromkeys(names) if names.count(name) > 1]
+        if duplicates:
+            raise UsageError(f"{', '.join(duplicates)}: a host is named twice", remedy="Name each host once.")
         return HostSpec(self.scheme, names, provisioned=False)
 
     def missing_tools(self) -> Sequence[MissingTool]:

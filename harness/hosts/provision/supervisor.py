@@ -3,20 +3,20 @@
 This module runs as a program (`python -m onethrone.harness.hosts.provision.supervisor serve ...`), inside a user
 namespace where the caller is not root, and needs the standard library only.
 
-    warden   outside of the lab's pid namespace; the only process that knows the hosts' pids as this machine sees them
-      sweeper  a shell in a session of its own, which waits for the warden's death
-      keeper   pid 1 of the lab's pid namespace; owns the network namespace with the bridge
-        n1       pid 1 of host n1: own net, mount, uts, ipc and pid namespaces; does nothing but adopt orphans
+    supervisor   outside of the lab's pid namespace; the only process that knows the hosts' pids on this machine
+      sweeper      a shell in a session of its own, which waits for the supervisor's death
+      init         pid 1 of the lab's pid namespace; owns the network namespace with the bridge
+        n1           pid 1 of host n1: own net, mount, uts, ipc and pid namespaces; does nothing but adopt orphans
         n2 ...
 
 Why nothing is left behind, however a lab ends:
 
-- Every process of the lab is in the keeper's pid namespace (the hosts' are nested in it).  When the keeper dies, the
-  kernel kills all of them before the keeper can be reaped, and with the last process of a namespace its mounts,
-  interfaces, rules and bridges are gone.
-- The warden watches its creator (an ephemeral lab) by a pidfd.  When the creator dies, even by SIGKILL, the warden
-  kills the keeper and removes the lab's directory.
-- When the warden dies, the kernel kills the keeper, and the sweeper removes the directory.
+- Every process of the lab is in the lab's init's pid namespace (the hosts' are nested in it).  When the lab's init
+  dies, the kernel kills all of them before the lab's init can be reaped, and with the last process of a namespace its
+  mounts, interfaces, rules and bridges are gone.
+- The supervisor watches its creator (an ephemeral lab) by a pidfd.  When the creator dies, even by SIGKILL, the
+  supervisor kills the lab's init and removes the lab's directory.
+- When the supervisor dies, the kernel kills the lab's init, and the sweeper removes the directory.
 - Only a process can remove files, so they stay if the sweeper dies too, as when the machine loses power.  A living lab
   holds a lock on its directory.  The next lab removes the directories that nobody holds (`is_abandoned`).
 
@@ -43,25 +43,25 @@ from typing import NoReturn, Protocol
 from onethrone.harness.hosts.provision import container_host, lab_host, linux, vm_host
 
 
-class Maker(Protocol):
-    """A module that makes hosts of one kind, inside the keeper's namespaces."""
+class HostFactory(Protocol):
+    """A module that makes hosts of one kind, inside the lab's init's namespaces."""
 
     READY_DEADLINE_S: float
     """How long all hosts may take to come up."""
 
     def prepare(self, directory: str, image: str) -> None:
-        """What the keeper itself needs before there are hosts."""
+        """What the lab's init itself needs before there are hosts."""
 
     def make(self, directory: str, number: int, network: str, report: socket.socket, image: str) -> None:
         """Make host `n<number>`, and report that it is ready."""
 
 
-MAKERS: dict[str, Maker] = {"lab": lab_host, "containers": container_host, "vms": vm_host}
+FACTORIES: dict[str, HostFactory] = {"lab": lab_host, "containers": container_host, "vms": vm_host}
 """By the scheme of their hosts."""
 
 FILES_DEADLINE_S = 30.0
 """How long the creator may take to write the hosts' files."""
-KEEPER_ENDS_S = 5.0
+INIT_EXIT_S = 5.0
 LOCK_DEADLINE_S = 20.0
 """Maximum seconds to wait for a dying lab, or for another sweep, to release the directory."""
 
@@ -76,7 +76,7 @@ OWN_NAMES = (
     "lab.json.new",
     "lab.json",
 )
-"""All that a lab writes into its directory, in the order of removal: the mark that this is a lab goes last."""
+"""All that a lab writes into its directory, in the order of removal: the marker that this is a lab goes last."""
 
 _SWEEPS_MAX = 100
 
@@ -86,7 +86,7 @@ def sweep(directory: str, lock: int) -> None:
 
     Files are removed through the `lock`: by now the path may lead to another lab, or wherever another user likes.
     """
-    if not _holds(lock, "lab.json"):
+    if not _contains(lock, "lab.json"):
         if not os.path.exists(directory):  # somebody deleted it
             _remove_cgroups(directory)
         return
@@ -96,7 +96,7 @@ def sweep(directory: str, lock: int) -> None:
             shutil.rmtree(name, ignore_errors=True, dir_fd=lock)
             with contextlib.suppress(OSError):
                 os.unlink(name, dir_fd=lock)
-            if not _holds(lock, name):
+            if not _contains(lock, name):
                 break
             # A child of a creator that was killed (ssh-keygen) may still be writing.
             time.sleep(0.02)
@@ -114,7 +114,7 @@ def _remove_cgroups(directory: str) -> None:
             time.sleep(0.05)
 
 
-def _holds(lock: int, name: str) -> bool:
+def _contains(lock: int, name: str) -> bool:
     return os.access(name, os.F_OK, dir_fd=lock)
 
 
@@ -128,8 +128,8 @@ def is_abandoned(directory: str) -> bool:
     """Whether this user's lab was to end with its creator, and has died.  A lock shows that in any namespace."""
     with contextlib.suppress(OSError, ValueError, AttributeError):
         if os.lstat(directory).st_uid == os.geteuid():
-            with open(os.path.join(directory, "lab.json"), encoding="utf-8") as mark:
-                if json.load(mark).get("ephemeral"):
+            with open(os.path.join(directory, "lab.json"), encoding="utf-8") as marker:
+                if json.load(marker).get("ephemeral"):
                     os.close(_lock(directory, 0))
                     return True
     return False
@@ -138,8 +138,8 @@ def is_abandoned(directory: str) -> bool:
 def _lock(directory: str, within_s: float) -> int:
     """A descriptor that holds the directory's lock.  Raises OSError."""
     lock, until = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW), time.monotonic() + within_s
-    found = os.fstat(lock)
-    if found.st_uid != os.geteuid() or found.st_mode & stat.S_IWOTH:  # an ssh_config there may run any command
+    status = os.fstat(lock)
+    if status.st_uid != os.geteuid() or status.st_mode & stat.S_IWOTH:  # an ssh_config there may run any command
         os.close(lock)
         raise PermissionError(f"another user may write to {directory}")
     while True:
@@ -153,69 +153,69 @@ def _lock(directory: str, within_s: float) -> int:
         time.sleep(0.01)
 
 
-def _start_sweeper(directory: str, life: int) -> subprocess.Popen[bytes]:
-    """Its arguments are in its environment, so it survives a `pkill -f` of python, onethrone or the warden."""
+def _start_sweeper(directory: str, lifeline: int) -> subprocess.Popen[bytes]:
+    """Its arguments are in its environment, so it survives a `pkill -f` of python, onethrone or the supervisor."""
     return subprocess.Popen(
         ["sh", "-c", 'read -r _; exec "$PROGRAM" -P -s -S -m "$MODULE" sweep "$LAB"'],
         env=os.environ | {"PROGRAM": sys.executable, "MODULE": __spec__.name, "LAB": directory},
-        stdin=life,
+        stdin=lifeline,
         stdout=subprocess.DEVNULL,
         start_new_session=True,
     )
 
 
-# --- the keeper -----------------------------------------------------------------------------------------------------
+# --- the lab's init ---------------------------------------------------------------------------------------------------
 
 
-def _keep(
-    directory: str, hosts: int, network: str, report: socket.socket, life: int, maker: Maker, image: str
+def _run_init(
+    directory: str, hosts: int, network: str, report: socket.socket, lifeline: int, factory: HostFactory, image: str
 ) -> NoReturn:
     try:
         linux.die_with_parent()
         linux.unshare(linux.CLONE_NEWNET | linux.CLONE_NEWNS | linux.CLONE_NEWIPC, "network")
         linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
-        maker.prepare(directory, image)
+        factory.prepare(directory, image)
         linux.ip(["link set lo up", "link add br0 type bridge", "link set br0 up"])
-        making = []
+        children = []
         for number in range(1, hosts + 1):
             process = os.fork()
             if process == 0:
-                os.close(life)
+                os.close(lifeline)
                 try:
-                    maker.make(directory, number, network, report, image)
+                    factory.make(directory, number, network, report, image)
                     os._exit(0)
-                except BaseException as error:  # noqa: BLE001 - a process of its own: its failure is told, and ends it
+                except BaseException as error:  # noqa: BLE001 - a process of its own: it reports its failure, and exits
                     report.send(f"failed n{number}: {error}".encode())
                     os._exit(1)
-            making.append(process)
-        for process in making:
+            children.append(process)
+        for process in children:
             os.waitpid(process, 0)
         linux.ip([f"link set n{number} master br0 up" for number in range(1, hosts + 1)])
         report.send(b"bridged")
-    except BaseException as error:  # noqa: BLE001 - told to the warden, who ends the lab
+    except BaseException as error:  # noqa: BLE001 - reported to the supervisor, which ends the lab
         report.send(f"failed {error}".encode())
     report.close()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    # Nothing is ever written to this pipe: it ends when the warden does.
-    os.read(life, 1)
+    # Nothing is ever written to this pipe: it ends when the supervisor does.
+    os.read(lifeline, 1)
     os._exit(1)
 
 
-# --- the warden -----------------------------------------------------------------------------------------------------
+# --- the supervisor ---------------------------------------------------------------------------------------------------
 
 
 class _Failed(Exception):
     pass
 
 
-def _collect(reports: socket.socket, hosts: int, deadline_s: float, ends: select.poll) -> dict[str, int]:
+def _wait_for_hosts(reports: socket.socket, hosts: int, deadline_s: float, stop_events: select.poll) -> dict[str, int]:
     """Wait until every host is ready; its pid as this machine sees it comes with its message (SCM_CREDENTIALS)."""
     pids: dict[str, int] = {}
     bridged = False
-    ends.register(reports, select.POLLIN)
+    stop_events.register(reports, select.POLLIN)
     until = time.monotonic() + deadline_s
     while len(pids) < hosts or not bridged:
-        for descriptor, _ in ends.poll(max(0.0, until - time.monotonic()) * 1000):
+        for descriptor, _ in stop_events.poll(max(0.0, until - time.monotonic()) * 1000):
             if descriptor != reports.fileno():
                 raise _Failed("the lab was ended before it was up")
         if time.monotonic() > until:
@@ -231,47 +231,47 @@ def _collect(reports: socket.socket, hosts: int, deadline_s: float, ends: select
             bridged = True
         else:
             raise _Failed(message[len("failed ") :] or "the hosts ended while they were made")
-    ends.unregister(reports)
+    stop_events.unregister(reports)
     return pids
 
 
-def _begin(directory: str, mark: dict[str, object]) -> int:
+def _create_directory(directory: str, marker: dict[str, object]) -> int:
     """Make the directory or take an empty one, mark it as a lab's, and log standard error there.  Returns its lock."""
     with contextlib.suppress(FileExistsError):
         os.mkdir(directory, 0o755)
     if os.listdir(directory):
         raise _Failed(f"{directory} is not empty")
     lock = _lock(directory, LOCK_DEADLINE_S)
-    _write_mark(directory, mark)
+    _write_marker(directory, marker)
     log = os.open(os.path.join(directory, "lab.log"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     os.dup2(log, 2)
     os.close(log)
     return lock
 
 
-def _write_mark(directory: str, facts: dict[str, object]) -> None:
+def _write_marker(directory: str, facts: dict[str, object]) -> None:
     path = os.path.join(directory, "lab.json")
     with open(path + ".new", "w", encoding="utf-8") as file:
         json.dump(facts, file)
     os.rename(path + ".new", path)
 
 
-def _say(out: int, **facts: object) -> None:
-    # The creator may be gone, which is for the pidfd to tell.
+def _report(out: int, **facts: object) -> None:
+    # The creator may be gone, which its pidfd will show.
     with contextlib.suppress(BrokenPipeError):
         os.write(out, json.dumps(facts).encode() + b"\n")
 
 
-def _wait_for_files(ends: select.poll) -> None:
-    """Wait until the creator has written the hosts' files, which it says in a line on standard input."""
-    ends.register(0, select.POLLIN)
-    ready = [descriptor for descriptor, _ in ends.poll(FILES_DEADLINE_S * 1000)]
+def _wait_for_files(stop_events: select.poll) -> None:
+    """Wait until the creator has written the hosts' files, which it reports in a line on standard input."""
+    stop_events.register(0, select.POLLIN)
+    ready = [descriptor for descriptor, _ in stop_events.poll(FILES_DEADLINE_S * 1000)]
     if ready != [0] or os.read(0, 16) != b"go\n":
         raise _Failed("the lab was ended before it was up")
-    ends.unregister(0)
+    stop_events.unregister(0)
 
 
-def _leave_the_creator() -> None:
+def _detach_from_creator() -> None:
     """Replace the creator's pipes, which hosts would inherit as standard input and output."""
     null = os.open(os.devnull, os.O_RDWR)
     os.dup2(null, 0)
@@ -279,78 +279,84 @@ def _leave_the_creator() -> None:
     os.close(null)
 
 
-def _end_keeper(keeper: int) -> None:
-    """Kill the keeper, and with it all that is in the lab's pid namespace.
+def _kill_init(init: int) -> None:
+    """Kill the lab's init, and with it all that is in the lab's pid namespace.
 
     The kernel ends it last, when each of them has been waited for.  A login's sshd is waited for by a process outside
     (a shell), and when that is gone by process 1 of the machine, which in a container may wait for nobody: hence the
     bound.  What is left then is dead, and holds nothing.
     """
-    os.kill(keeper, signal.SIGKILL)
-    until = time.monotonic() + KEEPER_ENDS_S
-    while os.waitpid(keeper, os.WNOHANG)[0] == 0 and time.monotonic() < until:
+    os.kill(init, signal.SIGKILL)
+    until = time.monotonic() + INIT_EXIT_S
+    while os.waitpid(init, os.WNOHANG)[0] == 0 and time.monotonic() < until:
         time.sleep(0.002)
 
 
-def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, image: str) -> int:
-    """Make the lab, say so on standard output, and keep it until its end.  `image` is a folder, or empty.
-
-    `creator` is the process that the lab ends with, 0 for a lab that stands until it is ended by SIGTERM.  The warden
-    watches before there is anything to leave behind: it makes the directory itself, says `watching`, waits for the line
-    `go` (the creator has written the files), makes the hosts, and says their pids.
-    """
-    ends = select.poll()
-    if creator:
-        ends.register(os.pidfd_open(creator), select.POLLIN)
-        # The number is the creator's own, and not somebody's who came after it, only while it is our parent.
-        if os.getppid() != creator:
-            return 1
+def _wake_on_signals() -> tuple[int, int]:
+    """Both ends of a pipe that becomes readable on SIGTERM, SIGINT or SIGHUP."""
     terminated, wake = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
     signal.set_wakeup_fd(wake)
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: None)
-    ends.register(terminated, select.POLLIN)
+    return terminated, wake
+
+
+def serve(directory: str, hosts: int, network: str, creator: int, scheme: str, image: str) -> int:
+    """Make the lab, report that on standard output, and keep it until its end.  `image` is a folder, or empty.
+
+    `creator` is the process that the lab ends with, 0 for a lab that stays until it is ended by SIGTERM.  The
+    supervisor watches before there is anything to leave behind: it makes the directory itself, reports `watching`,
+    waits for the line `go` (the creator has written the files), makes the hosts, and reports their pids.
+    """
+    stop_events = select.poll()
+    if creator:
+        stop_events.register(linux.pidfd_open(creator), select.POLLIN)
+        # The number is the creator's own, and not somebody's who came after it, only while it is our parent.
+        if os.getppid() != creator:
+            return 1
+    terminated, wake = _wake_on_signals()
+    stop_events.register(terminated, select.POLLIN)
     os.chdir("/")
     out = os.dup(1)
-    mark: dict[str, object] = {"warden": os.getpid(), "ephemeral": creator != 0}
+    marker: dict[str, object] = {"supervisor": os.getpid(), "ephemeral": creator != 0}
     try:
-        lock = _begin(directory, mark)
+        lock = _create_directory(directory, marker)
     except (_Failed, OSError) as error:
-        _say(out, error=str(error), taken=True)
+        _report(out, error=str(error), taken=True)
         return 1
 
-    life_read, life_write = os.pipe2(os.O_CLOEXEC)
-    keeper, sweeper = 0, _start_sweeper(directory, life_read)
+    lifeline_read, lifeline_write = os.pipe2(os.O_CLOEXEC)
+    init, sweeper = 0, _start_sweeper(directory, lifeline_read)
     try:
-        _say(out, watching=os.getpid())
-        _wait_for_files(ends)
-        _leave_the_creator()
+        _report(out, watching=os.getpid())
+        _wait_for_files(stop_events)
+        _detach_from_creator()
 
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
         linux.unshare(linux.CLONE_NEWPID, "pid")
-        keeper = os.fork()
-        if keeper == 0:
-            for descriptor in (life_write, out, terminated, wake):
+        init = os.fork()
+        if init == 0:
+            for descriptor in (lifeline_write, out, terminated, wake):
                 os.close(descriptor)
             ours.close()
             signal.set_wakeup_fd(-1)
-            _keep(directory, hosts, network, theirs, life_read, MAKERS[scheme], image)
+            _run_init(directory, hosts, network, theirs, lifeline_read, FACTORIES[scheme], image)
         theirs.close()
-        os.close(life_read)
-        ends.register(os.pidfd_open(keeper), select.POLLIN)
-        pids = _collect(ours, hosts, MAKERS[scheme].READY_DEADLINE_S, ends)
+        os.close(lifeline_read)
+        stop_events.register(linux.pidfd_open(init), select.POLLIN)
+        pids = _wait_for_hosts(ours, hosts, FACTORIES[scheme].READY_DEADLINE_S, stop_events)
         ours.close()
-        _write_mark(directory, mark | {"creator": creator, "network": network, "hosts": pids, "scheme": scheme})
-        _say(out, hosts=pids)
+        _write_marker(directory, marker | {"creator": creator, "network": network, "hosts": pids, "scheme": scheme})
+        _report(out, hosts=pids)
         os.close(out)
-        ends.poll()
+        stop_events.poll()
     except (_Failed, OSError) as error:
-        _say(out, error=str(error))
+        _report(out, error=str(error))
         return 1
     finally:
-        if keeper > 0:
-            _end_keeper(keeper)
+        if init > 0:
+            _kill_init(init)
         sweep(directory, lock)
         sweeper.kill()
         sweeper.wait(LOCK_DEADLINE_S)

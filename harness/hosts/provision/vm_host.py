@@ -17,7 +17,7 @@ from onethrone.harness.hosts.provision import linux
 
 READY_DEADLINE_S = 600.0
 """Seconds until every sshd has to answer.  Without KVM a boot takes seconds of a core, which may be busy."""
-KVM_SPEAKS_S = 10.0
+KVM_OUTPUT_S = 10.0
 """A kernel that has printed nothing by then does not run under this machine's KVM."""
 MEMORY_MB = 512
 KERNEL = (
@@ -30,16 +30,27 @@ EMULATED = ("-accel", "tcg,tb-size=256", "-cpu", "Nehalem")
 
 
 def prepare(directory: str, image: str) -> None:
-    """See `harness.hosts.provision.supervisor.Maker`."""
+    """See `harness.hosts.provision.supervisor.HostFactory`."""
     linux.hold(image)
     linux.mount("proc", "/proc", "proc", linux.MS_NOSUID | linux.MS_NODEV | linux.MS_NOEXEC)
 
 
 def make(directory: str, number: int, network: str, report: socket.socket, image: str) -> None:
     """Make host `n<number>`; returns when its sshd answers."""
-    name, own = f"n{number}", os.path.join(directory, "hosts", f"n{number}")
-    _pack(own, f"HOST={name}\nADDRESS={network}.{number}/24\n")
-    layer = ["qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", f"{image}/disk.img", f"{own}/disk.qcow2"]
+    name, host_dir = f"n{number}", os.path.join(directory, "hosts", f"n{number}")
+    _pack(host_dir, f"HOST={name}\nADDRESS={network}.{number}/24\n")
+    layer = [
+        "qemu-img",
+        "create",
+        "-q",
+        "-f",
+        "qcow2",
+        "-F",
+        "raw",
+        "-b",
+        f"{image}/disk.img",
+        f"{host_dir}/disk.qcow2",
+    ]
     subprocess.run(layer, check=True, timeout=60)
     linux.ip(
         [
@@ -48,38 +59,38 @@ def make(directory: str, number: int, network: str, report: socket.socket, image
             f"link set {name} master br0 up",
         ]
     )
-    pid = _boot(name, own, number, image)
+    pid = _boot(name, host_dir, number, image)
     until = time.monotonic() + READY_DEADLINE_S
     while not _sshd_answers(f"{network}.{number}"):
         if time.monotonic() > until or not os.path.exists(f"/proc/{pid}"):
-            raise OSError(f"it did not boot: {_last_words(own)}")
+            raise OSError(f"it did not boot: {_log_tail(host_dir)}")
         time.sleep(0.1)
     linux.report_ready(report, name, pid)
 
 
-def _pack(own: str, facts: str) -> None:
-    with tarfile.open(f"{own}/own.tar", "w") as archive:
+def _pack(host_dir: str, facts: str) -> None:
+    with tarfile.open(f"{host_dir}/own.tar", "w") as archive:
         for here, there in (("ssh", "etc/ssh"), ("etc/hosts", "etc/hosts")):
-            archive.add(f"{own}/{here}", there, filter=_roots)
-        about = tarfile.TarInfo("etc/onethrone")
-        about.size = len(facts)
-        archive.addfile(about, io.BytesIO(facts.encode()))
+            archive.add(f"{host_dir}/{here}", there, filter=_owned_by_root)
+        member = tarfile.TarInfo("etc/onethrone")
+        member.size = len(facts)
+        archive.addfile(member, io.BytesIO(facts.encode()))
 
 
-def _roots(member: tarfile.TarInfo) -> tarfile.TarInfo:
+def _owned_by_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
     member.uid = member.gid = 0
     member.uname = member.gname = "root"
     return member
 
 
-def _boot(name: str, own: str, number: int, image: str) -> int:
+def _boot(name: str, host_dir: str, number: int, image: str) -> int:
     """The process of a machine that runs: under KVM, or where that does not work, in software."""
     command = [
         *f"qemu-system-x86_64 -name {name} -machine q35 -m {MEMORY_MB} -nodefaults -display none".split(),
         *("-kernel", f"{image}/vmlinuz", "-append", KERNEL),
         *(("-initrd", f"{image}/initrd.img") if os.path.exists(f"{image}/initrd.img") else ()),
-        *("-drive", f"file={own}/disk.qcow2,if=none,id=root", "-device", "nvme,drive=root,serial=root"),
-        *("-drive", f"file={own}/own.tar,if=virtio,format=raw,readonly=on"),
+        *("-drive", f"file={host_dir}/disk.qcow2,if=none,id=root", "-device", "nvme,drive=root,serial=root"),
+        *("-drive", f"file={host_dir}/own.tar,if=virtio,format=raw,readonly=on"),
         *("-netdev", f"tap,id=net,ifname={name},script=no,downscript=no"),
         *(
             "-device",
@@ -87,14 +98,14 @@ def _boot(name: str, own: str, number: int, image: str) -> int:
             "-device",
             "virtio-rng-pci",
         ),
-        *("-serial", f"file:{own}/console.log", "-qmp", f"unix:{own}/qmp,server=on,wait=off"),
+        *("-serial", f"file:{host_dir}/console.log", "-qmp", f"unix:{host_dir}/qmp,server=on,wait=off"),
     ]
-    with open(f"{own}/qemu.log", "ab") as log:
+    with open(f"{host_dir}/qemu.log", "ab") as log:
         if os.access("/dev/kvm", os.R_OK | os.W_OK):
             process = subprocess.Popen([*command, "-accel", "kvm", "-cpu", "host"], stdout=log, stderr=log)
-            until = time.monotonic() + KVM_SPEAKS_S
+            until = time.monotonic() + KVM_OUTPUT_S
             while time.monotonic() < until and process.poll() is None:
-                if os.path.exists(f"{own}/console.log") and os.path.getsize(f"{own}/console.log"):
+                if os.path.exists(f"{host_dir}/console.log") and os.path.getsize(f"{host_dir}/console.log"):
                     return process.pid
                 time.sleep(0.05)
             process.kill()
@@ -110,10 +121,10 @@ def _sshd_answers(address: str) -> bool:
         return False
 
 
-def _last_words(own: str) -> str:
-    said = ""
+def _log_tail(host_dir: str) -> str:
+    output = ""
     for name in ("qemu.log", "console.log"):
-        if os.path.exists(f"{own}/{name}"):
-            with open(f"{own}/{name}", errors="replace") as file:
-                said += file.read()[-300:]
-    return " ".join(said.split()) or "it said nothing"
+        if os.path.exists(f"{host_dir}/{name}"):
+            with open(f"{host_dir}/{name}", errors="replace") as file:
+                output += file.read()[-300:]
+    return " ".join(output.split()) or "it printed nothing"

@@ -8,9 +8,9 @@ tests/harness/hosts/ssh/test_oracle.py holds each of them against the real `ssh`
     `${VARIABLE}` and `%` tokens.  The home directory is the password database's, not $HOME.
 2.  Names of known_hosts files are printed on one line without quotes.  A name with a space is recognized by its file.
 3.  The host in ProxyJump is in brackets if it consists of digits and dots.  It keeps its capitals, and its tokens are
-    expanded for the host behind it.  User, port and the hops before it override the config's own words about it.
+    expanded for the host behind it.  User, port and the hops before it override the config's own settings for it.
 4.  ProxyCommand knows the tokens %h %k %n %p %r, and runs in $SHELL.
-5.  What this code does not carry out is in `only_openssh`, and is refused with the advice `--ssh openssh`.
+5.  What this code does not support is in `only_openssh`, and is refused with the advice `--ssh openssh`.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ _ONLY_OPENSSH = {
     "revokedhostkeys": "RevokedHostKeys",
 }
 _OFF = ("", "no", "none", "false")
+_HOST_KEY_POLICIES = {"accept-new": "accept-new", "false": "no", "no": "no", "off": "no"}
 _FAMILIES = {"inet": socket.AF_INET, "inet6": socket.AF_INET6}
 
 Settings = Mapping[str, list[str]]
@@ -86,7 +87,7 @@ class Endpoint:
     algorithms: Mapping[str, tuple[str, ...]]
     """By keyword of the config, such as `ciphers`: what may be used, the best first."""
     only_openssh: tuple[str, ...]
-    """What the config asks for and only OpenSSH carries out."""
+    """What the config asks for and only OpenSSH supports."""
     ssh_config: Path | None
     """The config that says so; None is the user's own."""
 
@@ -126,25 +127,25 @@ def resolve(name: str, ssh_config: Path | None = None, jump: Jump | None = None)
     """What `ssh -F ssh_config name` would use; without a file, the user's own config.
 
     As a jump host, what `jump` says about it comes before the config.  UsageError when the file is missing, or OpenSSH
-    does not accept it (with OpenSSH's words, which name the line).
+    does not accept it (with OpenSSH's message, which names the line).
     """
-    return _endpoint(name, ask(name, ssh_config, jump), ssh_config)
+    return _endpoint(name, read_settings(name, ssh_config, jump), ssh_config)
 
 
-def ask(name: str, ssh_config: Path | None = None, jump: Jump | None = None) -> Settings:
+def read_settings(name: str, ssh_config: Path | None = None, jump: Jump | None = None) -> Settings:
     """What `ssh -G` says.  Raises UsageError as `resolve` does."""
     options = ["-F", str(ssh_config)] if ssh_config else []
     if jump is not None:
         options += ["-l", jump.user] if jump.user else []
         options += ["-p", str(jump.port)] if jump.port else []
         options += ["-J", jump.before] if jump.before else []
-    return _ask_ssh([check_name(name, ssh_config), "-G", *options, "--", name], ssh_config)
+    return _run_ssh_g([check_name(name, ssh_config), "-G", *options, "--", name], ssh_config)
 
 
-def _ask_ssh(command: list[str], ssh_config: Path | None) -> Settings:
+def _run_ssh_g(command: list[str], ssh_config: Path | None) -> Settings:
     where = str(ssh_config or "~/.ssh/config")
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command, capture_output=True, timeout=_SSH_G_DEADLINE_S, check=False, stdin=subprocess.DEVNULL
         )
     except subprocess.TimeoutExpired:
@@ -153,12 +154,12 @@ def _ask_ssh(command: list[str], ssh_config: Path | None) -> Settings:
             where=where,
             remedy="A `Match exec` or a name that cannot be looked up may hang; try the command by hand.",
         ) from None
-    if done.returncode != 0:
-        said = done.stderr.decode(errors="replace").strip()
-        raise UsageError(said or f"`{shlex.join(command)}` failed", where=where)
+    if result.returncode != 0:
+        stderr = result.stderr.decode(errors="replace").strip()
+        raise UsageError(stderr or f"`{shlex.join(command)}` failed", where=where)
     settings: dict[str, list[str]] = {}
     # A config may hold any bytes, such as a path in Latin-1; as file names they come out as they went in.
-    for line in os.fsdecode(done.stdout).split("\n"):
+    for line in os.fsdecode(result.stdout).split("\n"):
         keyword, _, value = line.partition(" ")
         settings.setdefault(keyword.lower(), []).append(value)
     return settings
@@ -169,20 +170,22 @@ def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> Endpoin
         value = settings.get(keyword, [""])[0]
         return "" if value.lower() == "none" else value
 
-    def words(keyword: str) -> tuple[str, ...]:
+    def comma_list(keyword: str) -> tuple[str, ...]:
         return tuple(word for word in first(keyword).split(",") if word)
 
     hostname, port, user = first("hostname") or name, int(first("port") or 22), first("user")
     alias = first("hostkeyalias")
-    only_openssh = [shown for keyword, shown in _ONLY_OPENSSH.items() if first(keyword).lower() not in _OFF]
+    only_openssh = [
+        display_name for keyword, display_name in _ONLY_OPENSSH.items() if first(keyword).lower() not in _OFF
+    ]
     if first("pubkeyauthentication") in ("no", "false") or (
-        (methods := words("preferredauthentications")) and "publickey" not in methods
+        (methods := comma_list("preferredauthentications")) and "publickey" not in methods
     ):
         only_openssh.append("logging in without a public key")
 
-    asked = settings.get("host", [name])[0]
-    tokens = {"h": hostname, "n": asked, "p": str(port), "r": user, "k": alias or asked}
-    of_files = tokens | _machine_tokens()
+    requested_name = settings.get("host", [name])[0]
+    tokens = {"h": hostname, "n": requested_name, "p": str(port), "r": user, "k": alias or requested_name}
+    file_tokens = tokens | _machine_tokens()
 
     def paths(keyword: str) -> Iterator[Path]:
         for text in settings.get(keyword, []):
@@ -191,16 +194,14 @@ def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> Endpoin
             if "%C" in text.replace("%%", ""):  # a hash whose parts differ among OpenSSH's versions
                 only_openssh.append(f"%C in {keyword}")
             else:
-                yield Path(expand(expand_home(text), of_files, variables=True))
+                yield Path(expand(expand_home(text), file_tokens, variables=True))
 
     user_files = split_files(first("userknownhostsfile"))
     global_files = [Path(expand_home(str(path))) for path in split_files(first("globalknownhostsfile"))]
-    jump = None
-    if spoken := first("proxyjump"):
-        jump = parse_jump(spoken, tokens)
-        said = (jump.host, jump.user, *jump.before.split(","))
-        if any(word != shlex.quote(word) for word in said if word):
-            only_openssh.append(f"ProxyJump {spoken}, which its shell would read in its own way")
+    proxy_jump = first("proxyjump")
+    jump = parse_jump(proxy_jump, tokens) if proxy_jump else None
+    if jump is not None and _needs_quoting(jump):
+        only_openssh.append(f"ProxyJump {proxy_jump}, which its shell would read in its own way")
     command = first("proxycommand")
     if command == "-":
         only_openssh.append("ProxyCommand -")
@@ -221,17 +222,19 @@ def _endpoint(name: str, settings: Settings, ssh_config: Path | None) -> Endpoin
         known_hosts_new=user_files[0] if user_files else None,
         known_hosts_hashed=first("hashknownhosts") == "yes",
         host_key_alias=alias,
-        host_key_policy={"accept-new": "accept-new", "false": "no", "no": "no", "off": "no"}.get(
-            first("stricthostkeychecking"), "yes"
-        ),
+        host_key_policy=_HOST_KEY_POLICIES.get(first("stricthostkeychecking"), "yes"),
         trusts_loopback=first("nohostauthenticationforlocalhost") == "yes",
         algorithms={
-            keyword: words(keyword)
+            keyword: comma_list(keyword)
             for keyword in ("kexalgorithms", "ciphers", "macs", "hostkeyalgorithms", "pubkeyacceptedalgorithms")
         },
         only_openssh=tuple(only_openssh),
         ssh_config=ssh_config,
     )
+
+
+def _needs_quoting(jump: Jump) -> bool:
+    return any(word != shlex.quote(word) for word in (jump.host, jump.user, *jump.before.split(",")) if word)
 
 
 def _agent(settings: Settings) -> str:
@@ -249,12 +252,12 @@ def _agent(settings: Settings) -> str:
 def parse_jump(text: str, tokens: Mapping[str, str]) -> Jump:
     """The last hop of a ProxyJump as `ssh -G` prints it, such as `a,me@[192.0.2.1]:2222`, with its tokens expanded."""
     before, _, last = text.rpartition(",")
-    user, _, place = last.removeprefix("ssh://").rpartition("@")
-    if place.startswith("["):
-        host, _, port = place[1:].partition("]")
+    user, _, host_port = last.removeprefix("ssh://").rpartition("@")
+    if host_port.startswith("["):
+        host, _, port = host_port[1:].partition("]")
         port = port.removeprefix(":")
     else:
-        host, _, port = place.partition(":")
+        host, _, port = host_port.partition(":")
     port = port.rstrip("/")
     if not host or (port and not port.isdecimal()):
         raise UsageError(
@@ -270,33 +273,33 @@ def split_files(text: str) -> list[Path]:
     nor with `~` continues the name before it.
     """
     words = text.split(" ") if text else []
-    found: list[Path] = []
+    paths: list[Path] = []
     while words:
         whole = next((n for n in range(len(words), 0, -1) if os.path.isfile(" ".join(words[:n]))), 0)
         if not whole:
             whole = next((n for n in range(1, len(words)) if words[n].startswith(("/", "~"))), len(words))
-        found.append(Path(" ".join(words[:whole])))
+        paths.append(Path(" ".join(words[:whole])))
         del words[:whole]
-    return found
+    return paths
 
 
 def expand(text: str, tokens: Mapping[str, str], *, variables: bool = False) -> str:
     """`%` tokens, and with `variables` also `${NAME}`, in one pass.  UsageError where OpenSSH gives up too."""
 
-    def value(found: re.Match[str]) -> str:
-        if found["token"] is not None:
-            if found["token"] == "%":
+    def value(match: re.Match[str]) -> str:
+        if match["token"] is not None:
+            if match["token"] == "%":
                 return "%"
-            if found["token"] not in tokens:
-                raise UsageError(f"{text}: OpenSSH knows no %{found['token']} here", remedy="Write %% for a % sign.")
-            return tokens[found["token"]]
+            if match["token"] not in tokens:
+                raise UsageError(f"{text}: OpenSSH knows no %{match['token']} here", remedy="Write %% for a % sign.")
+            return tokens[match["token"]]
         if not variables:
-            return found[0]
-        if not found["closed"]:
+            return match[0]
+        if not match["closed"]:
             raise UsageError(f"{text}: a }} is missing")
-        if found["name"] not in os.environ:
-            raise UsageError(f"{text}: the environment has no {found['name']}", remedy=f"Export {found['name']} first.")
-        return os.environ[found["name"]]
+        if match["name"] not in os.environ:
+            raise UsageError(f"{text}: the environment has no {match['name']}", remedy=f"Export {match['name']} first.")
+        return os.environ[match["name"]]
 
     return re.sub(r"%(?P<token>.?)|\$\{(?P<name>[^}]*)(?P<closed>\}?)", value, text, flags=re.DOTALL)
 

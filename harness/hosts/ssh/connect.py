@@ -20,7 +20,7 @@ from paramiko import Channel, SSHException, Transport
 from onethrone.harness import ConnectionLost, DeadlinePassed, HostError, UsageError
 from onethrone.harness.hosts.ssh.config import OPENSSH_INSTEAD, Endpoint, Jump, resolve
 from onethrone.harness.hosts.ssh.connection import LOG_CHANNEL, Deadline, SshConnection, end_proxy
-from onethrone.harness.hosts.ssh.host_keys import check_host_key, prefer
+from onethrone.harness.hosts.ssh.host_keys import check_host_key, prefer_known_types
 from onethrone.harness.hosts.ssh.login import log_in
 
 _TCP_USER_TIMEOUT_MS = 10_000
@@ -39,8 +39,8 @@ def connect(name: str, ssh_config: Path | None, deadline: Deadline, *, accept_ne
 
 def _supported(endpoint: Endpoint) -> Endpoint:
     if endpoint.only_openssh:
-        what = f"its config asks for {', '.join(endpoint.only_openssh)}, which only OpenSSH carries out"
-        raise HostError(endpoint.name, what, remedy=OPENSSH_INSTEAD)
+        problem = f"its config asks for {', '.join(endpoint.only_openssh)}, which only OpenSSH supports"
+        raise HostError(endpoint.name, problem, remedy=OPENSSH_INSTEAD)
     return endpoint
 
 
@@ -60,13 +60,13 @@ def _connect(endpoint: Endpoint, deadline: Deadline, accept_new: bool, depth: in
             stage = f"connecting to {endpoint.hostname} port {endpoint.port} from {jump.name}"
             target = (endpoint.hostname, endpoint.port)
             sock = jump.transport.open_channel(
-                "direct-tcpip", target, ("127.0.0.1", 0), timeout=max(0.001, deadline.left_s())
+                "direct-tcpip", target, ("127.0.0.1", 0), timeout=max(0.001, deadline.remaining_s())
             )
         else:
             sock = _dial(endpoint, deadline)
         stage = "waiting for its SSH banner and key exchange"
         transport = _transport(sock, endpoint, deadline)
-        transport.start_client(timeout=max(0.001, deadline.left_s()))
+        transport.start_client(timeout=max(0.001, deadline.remaining_s()))
         # paramiko returns when its time is over just as it does when the key exchange is done.
         if deadline.passed:
             raise TimeoutError
@@ -78,43 +78,53 @@ def _connect(endpoint: Endpoint, deadline: Deadline, accept_new: bool, depth: in
         transport.set_keepalive(_KEEPALIVE_S)
         return SshConnection(endpoint.name, transport, proxy, jump)
     except BaseException as error:
-        if transport is not None:
-            transport.close()
-        if sock is not None:
-            sock.close()
-        if proxy is not None:
-            end_proxy(proxy)
-        said = _tail(proxy_errors)
-        if jump is not None:
-            jump.close()
+        _close_all(transport, sock, proxy, jump)
+        proxy_output = _tail(proxy_errors)
         # paramiko raises whatever a host's bytes provoke in it, and a name that is none is a ValueError.
         if isinstance(error, (HostError, UsageError)) or not isinstance(error, Exception):
             raise
-        raise _explain(endpoint, stage, error, said, deadline) from None
+        raise _explain(endpoint, stage, error, proxy_output, deadline) from None
     finally:
         if proxy_errors is not None:
             proxy_errors.close()
 
 
-def _explain(endpoint: Endpoint, stage: str, error: Exception, said: str, deadline: Deadline) -> HostError:
+def _close_all(
+    transport: Transport | None,
+    sock: socket.socket | Channel | None,
+    proxy: subprocess.Popen[bytes] | None,
+    jump: SshConnection | None,
+) -> None:
+    """Close what a failed attempt has opened."""
+    if transport is not None:
+        transport.close()
+    if sock is not None:
+        sock.close()
+    if proxy is not None:
+        end_proxy(proxy)
+    if jump is not None:
+        jump.close()
+
+
+def _explain(endpoint: Endpoint, stage: str, error: Exception, proxy_output: str, deadline: Deadline) -> HostError:
     if deadline.passed or isinstance(error, TimeoutError):
         return DeadlinePassed(
             endpoint.name,
             f"no answer within {deadline.seconds:g} s while {stage}",
-            output=said,
+            output=proxy_output,
             remedy=f"The host, or its sshd, is stopped, overloaded or cut off; try: {endpoint.command}",
         )
     remedy = f"Check that sshd runs there; try: {endpoint.command}"
     if isinstance(error, socket.gaierror):
         remedy = "No config has this host and no name service knows it: add it to the OpenSSH config (HostName)."
-    why = f"{type(error).__name__} {error}"
+    reason = f"{type(error).__name__} {error}"
     if isinstance(error, (SSHException, OSError)):
-        why = getattr(error, "strerror", None) or str(error) or why
-    return ConnectionLost(endpoint.name, f"{stage} failed: {why.strip()}", output=said, remedy=remedy)
+        reason = getattr(error, "strerror", None) or str(error) or reason
+    return ConnectionLost(endpoint.name, f"{stage} failed: {reason.strip()}", output=proxy_output, remedy=remedy)
 
 
 class _DirectTransport(Transport):
-    """paramiko's, which knows the favourite key exchange of hardened configs by its older name alone."""
+    """paramiko's, which knows the favorite key exchange of hardened configs by its older name alone."""
 
     _kex_info: ClassVar[dict[str, Any]] = {
         "curve25519-sha256": Transport._kex_info["curve25519-sha256@libssh.org"],  # type: ignore[attr-defined]
@@ -125,26 +135,26 @@ class _DirectTransport(Transport):
 def _transport(sock: socket.socket | Channel, endpoint: Endpoint, deadline: Deadline) -> Transport:
     transport = _DirectTransport(sock, disabled_algorithms={"pubkeys": _unwanted_signatures(endpoint)})
     # A little longer than start_client waits, which is to be the one that gives up.
-    transport.banner_timeout = transport.handshake_timeout = deadline.left_s() + 1
+    transport.banner_timeout = transport.handshake_timeout = deadline.remaining_s() + 1
     transport.set_log_channel(LOG_CHANNEL)
     _restrict(transport, endpoint)
-    prefer(transport, endpoint)
+    prefer_known_types(transport, endpoint)
     return transport
 
 
 def _restrict(transport: Transport, endpoint: Endpoint) -> None:
     """Use what the config allows, in its order.  HostError where paramiko knows none of it."""
     options = transport.get_security_options()
-    for keyword, shown, attribute, known in (
+    for keyword, display_name, attribute, supported in (
         ("kexalgorithms", "KexAlgorithms", "kex", _DirectTransport._kex_info),
         ("ciphers", "Ciphers", "ciphers", Transport._cipher_info),  # type: ignore[attr-defined]
         ("macs", "MACs", "digests", Transport._mac_info),  # type: ignore[attr-defined]
     ):
-        wanted = tuple(name for name in endpoint.algorithms[keyword] if name in known)
-        if not wanted:
-            what = f"{shown}: paramiko knows none of what the config allows"
-            raise HostError(endpoint.name, what, remedy=OPENSSH_INSTEAD)
-        setattr(options, attribute, wanted)
+        usable = tuple(name for name in endpoint.algorithms[keyword] if name in supported)
+        if not usable:
+            problem = f"{display_name}: paramiko knows none of what the config allows"
+            raise HostError(endpoint.name, problem, remedy=OPENSSH_INSTEAD)
+        setattr(options, attribute, usable)
 
 
 def _unwanted_signatures(endpoint: Endpoint) -> list[str]:
@@ -170,7 +180,7 @@ def _dial(endpoint: Endpoint, deadline: Deadline) -> socket.socket:
     ):
         sock = socket.socket(family, socket.SOCK_STREAM)
         try:
-            sock.settimeout(max(0.001, deadline.left_s()))
+            sock.settimeout(max(0.001, deadline.remaining_s()))
             if endpoint.bind_address:
                 sock.bind((endpoint.bind_address, 0))
             sock.connect(address)

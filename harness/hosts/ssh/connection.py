@@ -48,7 +48,7 @@ class Deadline:
         self.seconds = seconds
         self._until = time.monotonic() + seconds
 
-    def left_s(self) -> float:
+    def remaining_s(self) -> float:
         return max(0.0, self._until - time.monotonic())
 
     @property
@@ -56,8 +56,8 @@ class Deadline:
         return time.monotonic() >= self._until
 
 
-class Ends(Protocol):
-    """What a connection ends when it is closed."""
+class ControlMaster(Protocol):
+    """OpenSSH's master process (`openssh.Master`), which a connection ends when it is closed."""
 
     def end(self) -> None: ...
 
@@ -70,7 +70,7 @@ class SshConnection:
     transport: Transport
     proxy: subprocess.Popen[bytes] | None = None
     jump: SshConnection | None = None
-    master: Ends | None = None
+    master: ControlMaster | None = None
     """OpenSSH's process, where the connection is its own."""
     sessions: threading.BoundedSemaphore = field(default_factory=lambda: threading.BoundedSemaphore(SESSIONS_MAX))
 
@@ -89,11 +89,11 @@ class SshConnection:
             self.master.end()
 
     def open_session(self, deadline: Deadline) -> Channel:
-        """A channel for one command.  The caller gives it back with `close_session`.
+        """A channel for one command.  The caller releases it with `close_session`.
 
         To open a channel runs nothing, so it is safe to try again when sshd says that there are too many.
         """
-        if not self.sessions.acquire(timeout=deadline.left_s()):
+        if not self.sessions.acquire(timeout=deadline.remaining_s()):
             raise DeadlinePassed(
                 self.name,
                 f"no channel was free within {deadline.seconds:g} s",
@@ -110,14 +110,14 @@ class SshConnection:
 
     def _open_channel(self, deadline: Deadline) -> Channel:
         refusal = None
-        while refusal is None or deadline.left_s() > _OPEN_RETRY_S:
+        while refusal is None or deadline.remaining_s() > _OPEN_RETRY_S:
             try:
-                return self.transport.open_session(timeout=max(0.001, deadline.left_s()))
+                return self.transport.open_session(timeout=max(0.001, deadline.remaining_s()))
             except ChannelException as error:
                 refusal = error
                 time.sleep(random.uniform(_OPEN_RETRY_S / 2, _OPEN_RETRY_S))
             except SSHException:
-                if refusal is None or not deadline.passed:  # the last try may have no time to hear its refusal
+                if refusal is None or not deadline.passed:  # the last try may have no time to receive its refusal
                     raise
         raise HostError(
             self.name,

@@ -43,22 +43,22 @@ class KnownKeys:
 
 def known_keys(endpoint: Endpoint, name: str) -> KnownKeys:
     """The keys under this name in the host's known_hosts files; a file that is missing knows nothing."""
-    known = KnownKeys()
+    keys = KnownKeys()
     for path in endpoint.known_hosts:
         try:
             lines = os.fsdecode(files.read(path)).split("\n")
         except OSError:
             continue
         for line in lines:
-            words = re.split(r"[ \t]+", line.strip(" \t\r"))
-            marker = words.pop(0) if words[0].startswith("@") else ""
-            if marker not in _MARKERS or len(words) < 3 or words[0].startswith("#") or not _matches(words[0], name):
+            fields = re.split(r"[ \t]+", line.strip(" \t\r"))
+            marker = fields.pop(0) if fields[0].startswith("@") else ""
+            if marker not in _MARKERS or len(fields) < 3 or fields[0].startswith("#") or not _matches(fields[0], name):
                 continue
-            blob = key_blob(words[1], words[2])
+            blob = key_blob(fields[1], fields[2])
             if blob is not None:
-                lists = {"": known.trusted, "@revoked": known.revoked, "@cert-authority": known.authorities}
+                lists = {"": keys.trusted, "@revoked": keys.revoked, "@cert-authority": keys.authorities}
                 lists[marker].append(blob)
-    return known
+    return keys
 
 
 def key_blob(kind: str, text: str) -> bytes | None:
@@ -92,17 +92,17 @@ def _matches(names: str, name: str) -> bool:
     return any(matches(pattern) for pattern in patterns)
 
 
-def prefer(transport: Transport, endpoint: Endpoint) -> None:
+def prefer_known_types(transport: Transport, endpoint: Endpoint) -> None:
     """Ask for a key of a type that is known, in the config's order: a host has several, and shows one."""
     options = transport.get_security_options()
-    wanted = [kind for kind in endpoint.algorithms["hostkeyalgorithms"] if kind in options.key_types]
-    if not wanted:
+    allowed = [kind for kind in endpoint.algorithms["hostkeyalgorithms"] if kind in options.key_types]
+    if not allowed:
         raise HostError(
             endpoint.name, "HostKeyAlgorithms: paramiko knows none of what the config allows", remedy=OPENSSH_INSTEAD
         )
     types = {kind_of(blob) for blob in known_keys(endpoint, endpoint.host_key_names[0]).trusted}
-    known = [kind for kind in wanted if ("ssh-rsa" if kind.startswith("rsa-") else kind) in types]
-    options.key_types = tuple(known + [kind for kind in wanted if kind not in known])
+    known_types = [kind for kind in allowed if ("ssh-rsa" if kind.startswith("rsa-") else kind) in types]
+    options.key_types = tuple(known_types + [kind for kind in allowed if kind not in known_types])
 
 
 def check_host_key(endpoint: Endpoint, key: PKey, accept_new: bool, *, loopback: bool) -> None:
@@ -114,40 +114,40 @@ def check_host_key(endpoint: Endpoint, key: PKey, accept_new: bool, *, loopback:
         return
     blob = key.asbytes()
     name, *bare = endpoint.host_key_names
-    known = known_keys(endpoint, name)
-    if blob in known.trusted and blob not in known.revoked:
+    keys = known_keys(endpoint, name)
+    if blob in keys.trusted and blob not in keys.revoked:
         return
-    shown = f"it showed {key.get_name()} {key.fingerprint}"
-    places = ", ".join(str(path) for path in endpoint.known_hosts) or "no file"
-    if known.trusted or blob in known.revoked:
+    presented = f"it showed {key.get_name()} {key.fingerprint}"
+    file_names = ", ".join(str(path) for path in endpoint.known_hosts) or "no file"
+    if keys.trusted or blob in keys.revoked:
         raise HostError(
             endpoint.name,
-            f"the host key is {'revoked' if blob in known.revoked else 'not the known one'}: {shown}",
-            remedy=f"Either this is another host, or it was made anew; in the latter case remove the key of "
-            f"{name} from {places} (ssh-keygen -R)."
+            f"the host key is {'revoked' if blob in keys.revoked else 'not the known one'}: {presented}",
+            remedy=f"Either this is another host, or it was reinstalled; in the latter case remove the key of "
+            f"{name} from {file_names} (ssh-keygen -R)."
             + (f"  StrictHostKeyChecking no: {OPENSSH_INSTEAD}" if endpoint.host_key_policy == "no" else ""),
         )
     for other in bare:
-        known_bare = known_keys(endpoint, other)
-        if blob in known_bare.trusted and blob not in known_bare.revoked:
+        bare_keys = known_keys(endpoint, other)
+        if blob in bare_keys.trusted and blob not in bare_keys.revoked:
             return
-    if known.authorities:
+    if keys.authorities:
         raise HostError(
             endpoint.name,
-            f"a certificate vouches for its host key (@cert-authority in {places}), which only OpenSSH reads",
+            f"a certificate vouches for its host key (@cert-authority in {file_names}), which only OpenSSH reads",
             remedy=OPENSSH_INSTEAD,
         )
     if not accept_new and endpoint.host_key_policy == "yes":
         raise HostError(
             endpoint.name,
-            f"the host key is not known: {shown}",
-            remedy=f"Compare it with the host's own, and put it in {places} under {name} "
+            f"the host key is not known: {presented}",
+            remedy=f"Compare it with the host's own, and put it in {file_names} under {name} "
             "(log in by hand once), or say `StrictHostKeyChecking accept-new` in the OpenSSH config.",
         )
-    _write_down(endpoint, name, key)
+    _save_key(endpoint, name, key)
 
 
-def _write_down(endpoint: Endpoint, name: str, key: PKey) -> None:
+def _save_key(endpoint: Endpoint, name: str, key: PKey) -> None:
     path = endpoint.known_hosts_new
     if path is None:
         raise HostError(
@@ -159,7 +159,7 @@ def _write_down(endpoint: Endpoint, name: str, key: PKey) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with path.open("a") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
-            shown = HostKeys.hash_host(name) if endpoint.known_hosts_hashed else name
-            file.write(f"{shown} {key.get_name()} {key.get_base64()}\n")
+            host_field = HostKeys.hash_host(name) if endpoint.known_hosts_hashed else name
+            file.write(f"{host_field} {key.get_name()} {key.get_base64()}\n")
     except OSError as error:  # OpenSSH says so, and goes on
         LOG.warning("%s: its host key was not saved in %s: %s", endpoint.name, path, error.strerror)

@@ -26,32 +26,32 @@ _FILES_MAX = 1000
 
 def host_names(ssh_config: Path) -> list[str]:
     """The hosts that a config names outright, without patterns, each once.  UsageError when it cannot be read."""
-    left = iter(range(_FILES_MAX))
+    file_budget = iter(range(_FILES_MAX))
     try:
-        return list(dict.fromkeys(_names(ssh_config, 0, left)))
+        return list(dict.fromkeys(_names(ssh_config, 0, file_budget)))
     except OSError as error:
         # Of a folder the error names only the number of the open file.
         where = error.filename if isinstance(error.filename, str) else ssh_config
         raise UsageError(f"cannot be read: {error.strerror}", where=str(where)) from None
 
 
-def _names(path: Path, depth: int, left: Iterator[int]) -> Iterator[str]:
-    if depth > _DEPTH_MAX or next(left, None) is None:
-        what = f"more than {_FILES_MAX} files, or Includes more than {_DEPTH_MAX} deep"
-        raise UsageError(what, where=str(path), remedy="An Include may lead in a circle.")
+def _names(path: Path, depth: int, file_budget: Iterator[int]) -> Iterator[str]:
+    if depth > _DEPTH_MAX or next(file_budget, None) is None:
+        problem = f"more than {_FILES_MAX} files, or Includes more than {_DEPTH_MAX} deep"
+        raise UsageError(problem, where=str(path), remedy="An Include may lead in a circle.")
     for line in os.fsdecode(files.read(path, files.PLAN_BYTES_MAX)).split("\n"):
-        found = re.match(r'[ \t]*"?(host|include)"?(?:[ \t]+|[ \t]*=[ \t]*|(?="))=?(.*)', line, re.IGNORECASE)
-        if not found:
+        match = re.match(r'[ \t]*"?(host|include)"?(?:[ \t]+|[ \t]*=[ \t]*|(?="))=?(.*)', line, re.IGNORECASE)
+        if not match:
             continue
-        words = split_words(found[2].rstrip(" \t\r\f"))
-        if found[1].lower() == "host":
+        words = split_words(match[2].rstrip(" \t\r\f"))
+        if match[1].lower() == "host":
             yield from (word for word in words if word and not re.search(r"[*?!\s]", word))
             continue
         for word in words:
             # The config that -F names is a user's own, so its relative Includes live in ~/.ssh.
             pattern = expand_home(word if word.startswith(("/", "~")) else f"~/.ssh/{word}")
             for included in sorted(glob.glob(pattern, include_hidden=False)):
-                yield from _names(Path(included), depth + 1, left)
+                yield from _names(Path(included), depth + 1, file_budget)
 
 
 def split_words(text: str) -> list[str]:

@@ -1,7 +1,7 @@
 """Logging in with the keys that an OpenSSH config and an agent offer, in OpenSSH's order.
 
-The model.  An *offer* is a public key, or a certificate, with a way to sign for it: an agent, or a file.  The order
-matters, because a server hangs up after a few refused offers (MaxAuthTries).  It is (sshconnect2.c, pubkey_prepare):
+The model.  A *credential* is a public key, or a certificate, with a way to sign for it: an agent, or a file.  The order
+matters, because a server hangs up after a few refused keys (MaxAuthTries).  It is (sshconnect2.c, pubkey_prepare):
 
 1.  certificates of CertificateFile;
 2.  the agent's keys that an IdentityFile names, by its private or its public half, in the agent's order;
@@ -9,7 +9,7 @@ matters, because a server hangs up after a few refused offers (MaxAuthTries).  I
 4.  the remaining IdentityFiles, each followed by the certificate beside it (FILE-cert.pub) if there is no
     CertificateFile.
 
-A certificate is signed for by the first offer of the same key.  A private file that others may read is not used.
+A certificate is signed for by the first credential of the same key.  A private file that others may read is not used.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ Sign = Callable[[Any, str | None], Any]
 
 
 @dataclass
-class Offer:
+class Credential:
     """A public key or certificate.  `blob` is None where only the private file can tell it."""
 
     label: str
@@ -60,8 +60,8 @@ class Offer:
         return self.blob is not None and kind_of(self.blob).endswith(_CERTIFICATE)
 
 
-class _OfferedKey(PKey):
-    """An offer as paramiko wants it."""
+class _SigningKey(PKey):
+    """A credential as paramiko wants it."""
 
     def __init__(self, blob: bytes, sign: Sign) -> None:
         self.blob = blob
@@ -80,17 +80,17 @@ class _OfferedKey(PKey):
 
 def log_in(endpoint: Endpoint, transport: Transport, deadline: Deadline) -> None:
     """Offer each key until the host accepts one.  HostError says which keys were tried, and what became of each."""
-    tried: list[str] = []
+    attempts: list[str] = []
     allowed: list[str] = []
     agent = _Agent(endpoint.agent, deadline)
     try:
-        agent_offers = agent.offers(tried)
-        offers = order(endpoint, agent_offers, tried)
-        for offer in offers:
-            key = _key(offer, offers, tried)
+        agent_credentials = agent.credentials(attempts)
+        credentials = ordered_credentials(endpoint, agent_credentials, attempts)
+        for credential in credentials:
+            key = _key(credential, credentials, attempts)
             if key is None:
                 continue
-            transport.auth_timeout = max(0.001, deadline.left_s())
+            transport.auth_timeout = max(0.001, deadline.remaining_s())
             try:
                 partial = transport.auth_publickey(endpoint.user, key)
             except paramiko.BadAuthenticationType as error:
@@ -99,9 +99,9 @@ def log_in(endpoint: Endpoint, transport: Transport, deadline: Deadline) -> None
             except paramiko.AuthenticationException:
                 if deadline.passed:
                     raise TimeoutError from None
-                tried.append(f"{offer.label}: refused")
+                attempts.append(f"{credential.label}: refused")
                 if not transport.is_active():
-                    tried.append("the host hung up, after too many keys perhaps (MaxAuthTries)")
+                    attempts.append("the host hung up, after too many keys perhaps (MaxAuthTries)")
                     break
                 continue
             if not partial:
@@ -113,36 +113,40 @@ def log_in(endpoint: Endpoint, transport: Transport, deadline: Deadline) -> None
     raise HostError(
         endpoint.name,
         f"{endpoint.user} could not log in" + (f": the host also asks for {', '.join(allowed)}" if allowed else ""),
-        output="; ".join(tried) or "there was no key to try",
+        output="; ".join(attempts) or "there was no key to try",
         remedy=f"Put a public key in the host's authorized_keys of {endpoint.user}, and its private half in the "
         "OpenSSH config (IdentityFile) or in an agent; a key with a passphrase must be in an agent.  "
         f"Security keys (FIDO), GSSAPI and host-based logins are OpenSSH's alone.  {OPENSSH_INSTEAD}",
     )
 
 
-def order(endpoint: Endpoint, agent: list[Offer], tried: list[str]) -> list[Offer]:
-    """All offers in OpenSSH's order."""
-    named: list[Offer] = []
+def ordered_credentials(endpoint: Endpoint, agent: list[Credential], attempts: list[str]) -> list[Credential]:
+    """All credentials in OpenSSH's order."""
+    named: list[Credential] = []
     for path in endpoint.identity_files:
-        named.append(Offer(str(path), _public(path, path.with_name(path.name + ".pub")), path))
+        named.append(Credential(str(path), _public(path, path.with_name(path.name + ".pub")), path))
         beside = path.with_name(path.name + "-cert")
-        certificate = Offer(f"{beside}.pub", _public(beside, beside.with_name(beside.name + ".pub")), path)
+        certificate = Credential(f"{beside}.pub", _public(beside, beside.with_name(beside.name + ".pub")), path)
         if not endpoint.certificate_files and certificate.certifies:
             named.append(certificate)
-    certificates = [Offer(str(path), _public(path)) for path in endpoint.certificate_files]
-    ordered = [offer for offer in certificates if offer.certifies]
-    tried.extend(f"{offer.label}: no certificate" for offer in certificates if not offer.certifies)
-    others: list[Offer] = []
-    for held in agent:
-        same = next((offer for offer in named if offer.blob == held.blob), None)
+    certificates = [Credential(str(path), _public(path)) for path in endpoint.certificate_files]
+    ordered = [credential for credential in certificates if credential.certifies]
+    attempts.extend(f"{credential.label}: no certificate" for credential in certificates if not credential.certifies)
+    others: list[Credential] = []
+    for agent_key in agent:
+        same = next((credential for credential in named if credential.blob == agent_key.blob), None)
         if same is not None:
             named.remove(same)
-            ordered.append(Offer(same.label, held.blob, sign=held.sign))
+            ordered.append(Credential(same.label, agent_key.blob, sign=agent_key.sign))
         elif not endpoint.identities_only:
-            others.append(held)
-    offers = [*ordered, *others, *named]
+            others.append(agent_key)
+    credentials = [*ordered, *others, *named]
     accepted = endpoint.algorithms["pubkeyacceptedalgorithms"]
-    return [offer for offer in offers if offer.blob is None or not accepted or _accepted(kind_of(offer.blob), accepted)]
+    return [
+        credential
+        for credential in credentials
+        if credential.blob is None or not accepted or _accepted(kind_of(credential.blob), accepted)
+    ]
 
 
 def _accepted(kind: str, accepted: tuple[str, ...]) -> bool:
@@ -151,22 +155,23 @@ def _accepted(kind: str, accepted: tuple[str, ...]) -> bool:
     return any(f"{name}{suffix}" in accepted for name in ("rsa-sha2-512", "rsa-sha2-256")) if rsa else kind in accepted
 
 
-def _key(offer: Offer, offers: list[Offer], tried: list[str]) -> PKey | None:
-    """The offer as a key that signs; None, and why in `tried`, where its private half is missing or unusable."""
-    signer = offer
-    if offer.certifies:
-        assert offer.blob is not None
-        plain = _plain(offer.blob)
-        signer = next((one for one in offers if one.blob == plain), offer)
+def _key(credential: Credential, credentials: list[Credential], attempts: list[str]) -> PKey | None:
+    """The credential as a key that signs; None, and why in `attempts`, where its private half is missing or
+    unusable."""
+    signer = credential
+    if credential.certifies:
+        assert credential.blob is not None
+        plain = _plain(credential.blob)
+        signer = next((other for other in credentials if other.blob == plain), credential)
     if signer.sign is not None:
-        return _OfferedKey(offer.blob or b"", signer.sign)
+        return _SigningKey(credential.blob or b"", signer.sign)
     if signer.path is None:
-        tried.append(f"{offer.label}: no private key belongs to it")
+        attempts.append(f"{credential.label}: no private key belongs to it")
         return None
-    private = _private(signer.path, tried)
+    private = _private(signer.path, attempts)
     if private is None:
         return None
-    return _OfferedKey(offer.blob or private.asbytes(), private.sign_ssh_data)
+    return _SigningKey(credential.blob or private.asbytes(), private.sign_ssh_data)
 
 
 # --- files ------------------------------------------------------------------------------------------------------------
@@ -179,9 +184,9 @@ def _public(*paths: Path) -> bytes | None:
             text = files.read(path, _KEY_BYTES_MAX).decode("ascii", "replace")
         except OSError:
             continue
-        if found := re.search(r"-----BEGIN OPENSSH PRIVATE KEY-----(.*)-----END", text, re.DOTALL):
+        if match := re.search(r"-----BEGIN OPENSSH PRIVATE KEY-----(.*)-----END", text, re.DOTALL):
             try:
-                return _public_of_private(base64.b64decode(found[1]))
+                return _public_of_private(base64.b64decode(match[1]))
             except (ValueError, IndexError):
                 continue
         for line in text.splitlines():
@@ -199,27 +204,27 @@ def _public_of_private(data: bytes) -> bytes | None:
     return message.get_binary() if message.get_int() == 1 else None
 
 
-def _private(path: Path, tried: list[str]) -> PKey | None:
+def _private(path: Path, attempts: list[str]) -> PKey | None:
     try:
         status = path.stat()
     except OSError as error:
         if error.errno != 2:
-            tried.append(f"{path}: {error.strerror}")
+            attempts.append(f"{path}: {error.strerror}")
         return None
     if status.st_uid == os.getuid() and status.st_mode & 0o077:
-        tried.append(f"{path}: others may read it, so OpenSSH does not use it (chmod 600)")
+        attempts.append(f"{path}: others may read it, so OpenSSH does not use it (chmod 600)")
         return None
     problem: Exception | None = None
     for kind in (Ed25519Key, ECDSAKey, RSAKey):
         try:
             return kind.from_private_key_file(str(path))
         except paramiko.PasswordRequiredException:
-            tried.append(f"{path}: has a passphrase")
+            attempts.append(f"{path}: has a passphrase")
             return None
         # What is in the file comes from outside, and each class fails on another's key in a way of its own.
         except Exception as error:  # noqa: BLE001
             problem = error
-    tried.append(f"{path}: no private key that paramiko can use ({problem})")
+    attempts.append(f"{path}: no private key that paramiko can use ({problem})")
     return None
 
 
@@ -248,12 +253,12 @@ class _Agent(paramiko.agent.AgentSSH):
         self._deadline = deadline
         self._socket = socket.socket(socket.AF_UNIX)
 
-    def offers(self, tried: list[str]) -> list[Offer]:
-        """The agent's keys; none, and why in `tried`, when it does not answer."""
+    def credentials(self, attempts: list[str]) -> list[Credential]:
+        """The agent's keys; none, and why in `attempts`, when it does not answer."""
         if not self._path:
             return []
         try:
-            self._socket.settimeout(max(0.001, self._deadline.left_s()))
+            self._socket.settimeout(max(0.001, self._deadline.remaining_s()))
             self._socket.connect(self._path)
             self._conn = self._socket
             kind, answer = self._send_message(bytes([_AGENT_LIST]))  # type: ignore[attr-defined]
@@ -262,13 +267,13 @@ class _Agent(paramiko.agent.AgentSSH):
             count = answer.get_int()
             if count > _AGENT_KEYS_MAX:
                 raise SSHException(f"it lists more than {_AGENT_KEYS_MAX} keys")
-            held = [(answer.get_binary(), answer.get_binary()) for _ in range(count)]
+            keys = [(answer.get_binary(), answer.get_binary()) for _ in range(count)]
         except (OSError, SSHException, ValueError, TypeError) as error:
-            tried.append(f"agent {self._path}: {error}")
+            attempts.append(f"agent {self._path}: {error}")
             return []
-        return [self._offer(blob, comment) for blob, comment in held]
+        return [self._credential(blob, comment) for blob, comment in keys]
 
-    def _offer(self, blob: bytes, comment: bytes) -> Offer:
+    def _credential(self, blob: bytes, comment: bytes) -> Credential:
         def sign(data: Any, algorithm: str | None) -> Any:
             message = Message()
             message.add_byte(bytes([_AGENT_SIGN]))
@@ -280,7 +285,7 @@ class _Agent(paramiko.agent.AgentSSH):
                 raise paramiko.AuthenticationException("the agent did not sign")
             return answer.get_binary()
 
-        return Offer(f"agent key {comment.decode(errors='replace') or kind_of(blob)}", blob, sign=sign)
+        return Credential(f"agent key {comment.decode(errors='replace') or kind_of(blob)}", blob, sign=sign)
 
     def close(self) -> None:
         self._socket.close()

@@ -40,7 +40,7 @@ from paramiko import Message, Transport
 from paramiko.packet import Packetizer
 
 from onethrone.harness import ConnectionLost, DeadlinePassed, HostError
-from onethrone.harness.hosts.ssh.config import ask, check_name, login_command
+from onethrone.harness.hosts.ssh.config import check_name, login_command, read_settings
 from onethrone.harness.hosts.ssh.connection import LOG_CHANNEL, Deadline, SshConnection
 
 _OPTIONS = {
@@ -71,7 +71,7 @@ _DIRECTORY_LENGTH_MAX = 60
 """A socket's path has 107 bytes at most, and OpenSSH adds 17 to it while it makes one."""
 _POLL_S = 0.01
 _TERM_S = 2.0
-_ENDS_S = 5.0
+_KILL_S = 5.0
 _OUTPUT_TAIL_BYTES = 2000
 
 _REFUSED = r"Permission denied|[Vv]erification failed|Too many authentication failures|requested strict checking"
@@ -94,8 +94,8 @@ class Master:
     def socket_path(self) -> Path:
         return self.directory / "master"
 
-    def said(self) -> str:
-        """The end of what `ssh` and its ProxyCommand said on standard error."""
+    def stderr_tail(self) -> str:
+        """The end of what `ssh` and its ProxyCommand wrote to standard error."""
         with contextlib.suppress(OSError), (self.directory / "stderr").open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - _OUTPUT_TAIL_BYTES))
             return file.read().decode(errors="replace").replace("\r", "").strip()
@@ -114,8 +114,8 @@ class Master:
         # The watcher ignores SIGTERM, so the group is there until this kills it, and its number is nobody else's.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.process.pid, signal.SIGKILL)
-        with contextlib.suppress(subprocess.TimeoutExpired):  # in the kernel's hands, which does as it was told
-            self.process.wait(_ENDS_S)
+        with contextlib.suppress(subprocess.TimeoutExpired):  # in the kernel's hands, which will finish the kill
+            self.process.wait(_KILL_S)
         assert self.process.stdin is not None
         self.process.stdin.close()
         shutil.rmtree(self.directory, ignore_errors=True)
@@ -127,16 +127,16 @@ def connect(name: str, ssh_config: Path | None, deadline: Deadline, *, accept_ne
     `accept_new` overrides StrictHostKeyChecking: an unknown key is saved, a changed one refused.  UsageError when
     OpenSSH does not accept the config.
     """
-    settings = ask(name, ssh_config)
-    place = f"{settings.get('hostname', [name])[0]} port {settings.get('port', ['22'])[0]}"
-    options = {"ConnectTimeout": str(max(1, int(deadline.left_s()) + 1))}
+    settings = read_settings(name, ssh_config)
+    destination = f"{settings.get('hostname', [name])[0]} port {settings.get('port', ['22'])[0]}"
+    options = {"ConnectTimeout": str(max(1, int(deadline.remaining_s()) + 1))}
     if "forkafterauthentication" in settings:  # OpenSSH 8.7 and later
         options["ForkAfterAuthentication"] = "no"
     if accept_new:
         options["StrictHostKeyChecking"] = "accept-new"
     master = _start(name, ssh_config, _OPTIONS | options)
     try:
-        return SshConnection(name, _attach(master, name, place, ssh_config, deadline), master=master)
+        return SshConnection(name, _attach(master, name, destination, ssh_config, deadline), master=master)
     except BaseException:  # Ctrl-C, too: nobody else ends the master
         master.end()
         raise
@@ -167,38 +167,38 @@ def _start(name: str, ssh_config: Path | None, options: Mapping[str, str]) -> Ma
     return Master(process, directory)
 
 
-def _attach(master: Master, name: str, place: str, ssh_config: Path | None, deadline: Deadline) -> Transport:
+def _attach(master: Master, name: str, destination: str, ssh_config: Path | None, deadline: Deadline) -> Transport:
     """Wait until the master has logged in, which is when it makes its socket, and begin to talk through that."""
     sock = socket.socket(socket.AF_UNIX)
     try:
         while True:
-            sock.settimeout(max(0.001, deadline.left_s()))
+            sock.settimeout(max(0.001, deadline.remaining_s()))
             # The socket is bound under another name, listens, and is renamed: once it is there, it answers.
             with contextlib.suppress(FileNotFoundError):
                 sock.connect(str(master.socket_path))
                 break
-            ended = master.process.poll() is not None
+            exited = master.process.poll() is not None
             if deadline.passed:  # ssh may have ended for the same reason
                 raise TimeoutError
-            if ended:
-                said = master.said()
-                refused = re.search(_REFUSED, said)
-                what = f"OpenSSH could not {'log in to' if refused else 'connect to'} {place}"
+            if exited:
+                output = master.stderr_tail()
+                refused = re.search(_REFUSED, output)
+                problem = f"OpenSSH could not {'log in to' if refused else 'connect to'} {destination}"
                 remedy = f"Try: {login_command(name, ssh_config)}"
-                raise (HostError if refused else ConnectionLost)(name, what, output=said, remedy=remedy)
-            time.sleep(min(_POLL_S, deadline.left_s()))
-        _ask_for_proxy(sock)
+                raise (HostError if refused else ConnectionLost)(name, problem, output=output, remedy=remedy)
+            time.sleep(min(_POLL_S, deadline.remaining_s()))
+        _request_proxy(sock)
         return _MasterTransport(sock)
     except (OSError, EOFError) as error:
         sock.close()
         if not deadline.passed:
             raise ConnectionLost(
-                name, f"OpenSSH's control socket failed: {error or type(error).__name__}", output=master.said()
+                name, f"OpenSSH's control socket failed: {error or type(error).__name__}", output=master.stderr_tail()
             ) from None
         raise DeadlinePassed(
             name,
-            f"OpenSSH was not logged in to {place} within {deadline.seconds:g} s",
-            output=master.said(),
+            f"OpenSSH was not logged in to {destination} within {deadline.seconds:g} s",
+            output=master.stderr_tail(),
             remedy="The host, or its sshd, is stopped, overloaded or cut off; try: " + login_command(name, ssh_config),
         ) from None
     except HostError:
@@ -209,7 +209,7 @@ def _attach(master: Master, name: str, place: str, ssh_config: Path | None, dead
 # --- the control socket -----------------------------------------------------------------------------------------------
 
 
-def _ask_for_proxy(sock: socket.socket) -> None:
+def _request_proxy(sock: socket.socket) -> None:
     """The two messages after which the socket carries packets of the SSH connection protocol."""
     sock.sendall(struct.pack(">III", 8, _HELLO, _VERSION))
     sock.sendall(struct.pack(">III", 8, _C_PROXY, 0))

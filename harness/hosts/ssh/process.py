@@ -58,10 +58,10 @@ class RemoteProcess:
     `close` ends the channel, which the command sees as the end of its input; whether it ends then is its own affair.
     """
 
-    def __init__(self, connection: SshConnection, channel: Channel, command: str, mark: bytes = b"") -> None:
-        """What comes before the line that ends with `mark`, and that line, is not the command's."""
+    def __init__(self, connection: SshConnection, channel: Channel, command: str, marker: bytes = b"") -> None:
+        """What comes before the line that ends with `marker`, and that line, is not the command's."""
         self.command = command
-        self._mark = mark
+        self._marker = marker
         self._connection = connection
         self._channel = channel
         self._streams = Streams(channel)
@@ -95,7 +95,7 @@ class RemoteProcess:
 
     @property
     def stderr(self) -> str:
-        """The end of what the command said on standard error."""
+        """The end of what the command wrote to standard error."""
         return self._stderr.decode(errors="replace").strip()
 
     def send_line(self, line: bytes, deadline_s: float = 10.0) -> None:
@@ -104,13 +104,13 @@ class RemoteProcess:
         if not self._send_lock.acquire(timeout=deadline_s):
             raise self._connection.failed("the line was not sent", TimeoutError(), deadline, self.command)
         try:
-            with watch(self._connection, self._channel, deadline):
-                self._channel.settimeout(max(0.001, deadline.left_s()))
+            with enforce_deadline(self._connection, self._channel, deadline):
+                self._channel.settimeout(max(0.001, deadline.remaining_s()))
                 self._channel.sendall(line.rstrip(b"\n") + b"\n")
         except (SSHException, EOFError, OSError) as error:
             if self._connection.alive and self._channel.closed and not deadline.passed:
-                what = "the line was not sent: the command has ended"
-                raise HostError(self._connection.name, what, command=self.command, output=self.stderr) from None
+                problem = "the line was not sent: the command has ended"
+                raise HostError(self._connection.name, problem, command=self.command, output=self.stderr) from None
             raise self._connection.failed("the line was not sent", error, deadline, self.command) from None
         finally:
             self._send_lock.release()
@@ -133,7 +133,7 @@ class RemoteProcess:
         deadline = Deadline(deadline_s)
         while not self._lines:
             if self._ended:
-                if self._partial and not self._mark:
+                if self._partial and not self._marker:
                     self._lines.append(bytes(self._partial))
                     self._partial.clear()
                     break
@@ -145,7 +145,7 @@ class RemoteProcess:
             if out:
                 *lines, rest = (bytes(self._partial) + out if b"\n" in out else out).split(b"\n")
                 self._partial = bytearray(rest) if lines else self._partial + rest
-                self._lines.extend(self._own(lines))
+                self._lines.extend(self._after_marker(lines))
                 if len(self._partial) > LINE_MAX_BYTES:
                     self.close()
                     raise HostError(
@@ -154,15 +154,15 @@ class RemoteProcess:
             elif not self._ended:
                 if deadline.passed:
                     raise self._connection.failed("no line came", TimeoutError(), deadline, self.command)
-                self._streams.wait(deadline.left_s())
+                self._streams.wait(deadline.remaining_s())
         return self._lines.popleft()
 
-    def _own(self, lines: list[bytes]) -> Iterator[bytes]:
+    def _after_marker(self, lines: list[bytes]) -> Iterator[bytes]:
         for line in lines:
-            if not self._mark:
+            if not self._marker:
                 yield line
-            elif line.endswith(self._mark):
-                self._mark = b""
+            elif line.endswith(self._marker):
+                self._marker = b""
 
     def close(self) -> None:
         """Close the channel.  Closing twice is allowed."""
@@ -170,11 +170,11 @@ class RemoteProcess:
             if self._closed:
                 return
             self._closed = True
-        with watch(self._connection, self._channel, Deadline(_CLOSE_S)):
+        with enforce_deadline(self._connection, self._channel, Deadline(_CLOSE_S)):
             self._connection.close_session(self._channel)
 
 
-def offer(channel: Channel, data: bytes) -> int:
+def send_some(channel: Channel, data: bytes) -> int:
     """Sends input, and returns how many bytes were taken: none if the command has just ended without reading it all."""
     try:
         return channel.send(data)
@@ -185,25 +185,25 @@ def offer(channel: Channel, data: bytes) -> int:
 
 
 @contextlib.contextmanager
-def watch(connection: SshConnection, channel: Channel, deadline: Deadline) -> Iterator[None]:
+def enforce_deadline(connection: SshConnection, channel: Channel, deadline: Deadline) -> Iterator[None]:
     """Bound what paramiko does not: at the deadline close the channel; when that does not free the caller, close all.
 
     A stopped peer holds a sender in its socket's buffer, and the closer of the channel behind it.
     """
-    over = threading.Event()
+    finished = threading.Event()
 
     def guard() -> None:
-        if over.wait(deadline.left_s()):
+        if finished.wait(deadline.remaining_s()):
             return
         threading.Thread(target=_close_quietly, args=(channel,), daemon=True).start()
-        if not over.wait(_CLOSE_S):
+        if not finished.wait(_CLOSE_S):
             connection.close()
 
     threading.Thread(target=guard, name=f"deadline of {connection.name}", daemon=True).start()
     try:
         yield
     finally:
-        over.set()
+        finished.set()
 
 
 def _close_quietly(channel: Channel) -> None:

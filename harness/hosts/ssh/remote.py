@@ -23,8 +23,9 @@ The rules, each of which was paid for (paramiko 5.1, OpenSSH 9.2; tests/harness/
    Everything else is the same over both transports.
 9. A file is put beside its place, synced, renamed; or not sent at all when the host has it already.  It is sent again
     when the connection is lost.
-10. What a login shell prints of itself (an `echo` in .bashrc) is no output of the command: a mark stands between them,
-    and `exec` lets nothing come after.  Files go the same way, as such a shell also spoils what an sftp-server says.
+10. What a login shell prints of itself (an `echo` in .bashrc) is no output of the command: a marker stands between
+    them, and `exec` lets nothing come after.  Files go the same way, as such a shell also spoils what an sftp-server
+    says.
 11. The deadlines of logins, commands and files are those of a quick host.  Once a host is measured, they are multiplied
     by its `slowness`.  Those of `spawn`, `revives` and `forward` are not: leases and clients depend on them.
 """
@@ -49,7 +50,7 @@ from paramiko import Channel, ChannelException, SSHException
 from onethrone.harness import ConnectionLost, ConnectionRefused, DeadlinePassed, HostError, UsageError
 from onethrone.harness.hosts.ssh import SshTransport, connect, openssh
 from onethrone.harness.hosts.ssh.connection import Deadline, SshConnection
-from onethrone.harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, offer, watch
+from onethrone.harness.hosts.ssh.process import CHUNK_BYTES, RemoteProcess, Streams, enforce_deadline, send_some
 
 _CONNECT = {"paramiko": connect.connect, "openssh": openssh.connect}
 
@@ -143,10 +144,10 @@ class Remote:
         self.run("python3 -c pass", deadline_s=60, check=False, idempotent=True)
         self.slowness = round(min(SLOWNESS_MAX, max(1.0, (time.monotonic() - began) / QUICK_S)), 1)
 
-    def limited(self, deadline_s: float, *words: str) -> str:
+    def limited(self, deadline_s: float, *argv: str) -> str:
         """A command with a deadline of its own, as one under sudo needs it.  It learns of the host's slowness."""
         timeout = ("timeout", "-k", "2", f"{deadline_s * self.slowness:.3f}")
-        return shlex.join([*timeout, "env", f"ONETHRONE_SLOWNESS={self.slowness:g}", *words])
+        return shlex.join([*timeout, "env", f"ONETHRONE_SLOWNESS={self.slowness:g}", *argv])
 
     def reconnect(self) -> None:
         """Give up the connection, with all of its channels, and make a new one."""
@@ -156,7 +157,7 @@ class Remote:
     def revives(self, silent: RemoteProcess | None, deadline_s: float) -> bool:
         """Reconnect, unless this process speaks again by the time that there is a new connection: then True.
 
-        The old connection stays in use meanwhile, since a host that only stood still answers there first.
+        The old connection stays in use meanwhile, since a host that was only frozen answers there first.
         """
         try:
             new = self._connect(Deadline(deadline_s))
@@ -182,7 +183,7 @@ class Remote:
             connection.close()
 
     def _connected(self, deadline: Deadline) -> SshConnection:
-        if not self._lock.acquire(timeout=deadline.left_s()):
+        if not self._lock.acquire(timeout=deadline.remaining_s()):
             raise DeadlinePassed(self.name, f"another thread has been connecting for {deadline.seconds:g} s")
         try:
             if self._connection is not None and not self._connection.alive:
@@ -208,7 +209,7 @@ class Remote:
         check: bool = True,
         idempotent: bool = False,
     ) -> Completed:
-        """Run a command (a list of words, or a text for the host's `sh`) to its end.
+        """Run a command (an argv, or a string for the host's `sh`) to its end.
 
         It reads `input`, or nothing.  After `deadline_s` the host ends it; the call returns within GRACE_S more.  With
         `check`, an exit status other than 0 is a HostError.  `idempotent` says that it may run twice: then it is run
@@ -221,9 +222,9 @@ class Remote:
             try:
                 completed = self._run_once(text, deadline_s, deadline, input)
                 break
-            except (ConnectionLost, DeadlinePassed) as error:  # a host that stands still takes no new connection either
+            except (ConnectionLost, DeadlinePassed) as error:  # a frozen host accepts no new connection either
                 was_lost |= isinstance(error, ConnectionLost)
-                if not (idempotent and was_lost) or deadline.left_s() < GRACE_S:
+                if not (idempotent and was_lost) or deadline.remaining_s() < GRACE_S:
                     raise
                 time.sleep(random.uniform(0.05, 0.2))
         if check and completed.status != 0:
@@ -233,58 +234,63 @@ class Remote:
             )
         return completed
 
-    def _run_once(self, text: str, deadline_s: float, deadline: Deadline, given: bytes | None) -> Completed:
-        connection = self._connected(Deadline(min(self.connect_deadline_s * self.slowness, deadline.left_s())))
+    def _run_once(self, text: str, deadline_s: float, deadline: Deadline, stdin: bytes | None) -> Completed:
+        connection = self._connected(Deadline(min(self.connect_deadline_s * self.slowness, deadline.remaining_s())))
         timed = f"timeout -k 2 {max(0.001, deadline_s):.3f} sh -c {shlex.quote(text)}"
-        mark = secrets.token_hex(8)
+        marker = secrets.token_hex(8)
         started = time.monotonic()
         channel = connection.open_session(deadline)
-        out, err = bytearray(), bytearray()
-        given = given or b""
-        sent = 0
-        with watch(connection, channel, deadline):
+        stdin = stdin or b""
+        with enforce_deadline(connection, channel, deadline):
             try:
                 streams = Streams(channel)
-                fed = f"head -c {len(given)} | {timed}" if given else f"exec {timed} </dev/null"
-                channel.exec_command(_marked(mark, fed))
-                while True:
-                    new_out, new_err, ended = streams.drain()
-                    out += new_out
-                    err += new_err
-                    if len(out) + len(err) > OUTPUT_MAX_BYTES:
-                        what = f"the command wrote more than {OUTPUT_MAX_BYTES} bytes"
-                        raise HostError(self.name, what, command=text, remedy="Write to a file there, and get that.")
-                    if ended and not new_out and not new_err:
-                        break
-                    if sent < len(given) and channel.send_ready() and not ended:
-                        sent += offer(channel, given[sent : sent + CHUNK_BYTES])
-                    elif not new_out and not new_err:
-                        if deadline.passed:
-                            raise TimeoutError
-                        # Nothing wakes us when there is room to send again.
-                        streams.wait(min(0.005, deadline.left_s()) if sent < len(given) else deadline.left_s())
-                channel.status_event.wait(deadline.left_s())
+                fed = f"head -c {len(stdin)} | {timed}" if stdin else f"exec {timed} </dev/null"
+                channel.exec_command(_with_marker(marker, fed))
+                out, err = self._exchange(channel, streams, stdin, deadline, text)
+                channel.status_event.wait(deadline.remaining_s())
             except (SSHException, EOFError, OSError) as error:
                 raise connection.failed("the command did not end", error, deadline, text) from None
             finally:
                 connection.close_session(channel)
         status = channel.exit_status
         if status < 0:
-            # Either the connection broke, or sshd told of a signal, which paramiko does not read.
+            # Either the connection broke, or sshd reported a signal, which paramiko does not read.
             raise connection.failed("the command ended without an exit status", None, deadline, text)
         if status in (124, 137) and time.monotonic() - started >= deadline_s:
             raise DeadlinePassed(
                 self.name,
                 f"the command did not end within {deadline_s:g} s, and was ended there",
                 command=text,
-                output=(bytes(err) or bytes(out)).decode(errors="replace").strip()[-2000:],
+                output=(err or out).decode(errors="replace").strip()[-2000:],
             )
-        _, there, own = bytes(out).partition(f"{mark}\n".encode())
-        if not there:
-            said = (bytes(err) or bytes(out)).decode(errors="replace").strip()[-2000:]
-            what = "the login shell did not run the command"
-            raise HostError(self.name, what, command=text, status=status, output=said)
-        return Completed(own, bytes(err), status)
+        _, separator, stdout = out.partition(f"{marker}\n".encode())
+        if not separator:
+            output = (err or out).decode(errors="replace").strip()[-2000:]
+            problem = "the login shell did not run the command"
+            raise HostError(self.name, problem, command=text, status=status, output=output)
+        return Completed(stdout, err, status)
+
+    def _exchange(
+        self, channel: Channel, streams: Streams, stdin: bytes, deadline: Deadline, command: str
+    ) -> tuple[bytes, bytes]:
+        """Send the command its input, and read its standard output and error to their end."""
+        out, err, sent = bytearray(), bytearray(), 0
+        while True:
+            new_out, new_err, ended = streams.drain()
+            out += new_out
+            err += new_err
+            if len(out) + len(err) > OUTPUT_MAX_BYTES:
+                problem = f"the command wrote more than {OUTPUT_MAX_BYTES} bytes"
+                raise HostError(self.name, problem, command=command, remedy="Write to a file there, and get that.")
+            if ended and not new_out and not new_err:
+                return bytes(out), bytes(err)
+            if sent < len(stdin) and channel.send_ready() and not ended:
+                sent += send_some(channel, stdin[sent : sent + CHUNK_BYTES])
+            elif not new_out and not new_err:
+                if deadline.passed:
+                    raise TimeoutError
+                # Nothing wakes us when there is room to send again.
+                streams.wait(min(0.005, deadline.remaining_s()) if sent < len(stdin) else deadline.remaining_s())
 
     def spawn(self, command: str | Sequence[str], *, deadline_s: float = 15.0) -> RemoteProcess:
         """Start a command that stays, and is talked to in lines."""
@@ -292,11 +298,11 @@ class Remote:
         deadline = Deadline(deadline_s)
         connection = self._connected(deadline)
         channel = connection.open_session(deadline)
-        with watch(connection, channel, deadline):
-            mark = secrets.token_hex(8)
-            process = RemoteProcess(connection, channel, text, mark.encode())
+        with enforce_deadline(connection, channel, deadline):
+            marker = secrets.token_hex(8)
+            process = RemoteProcess(connection, channel, text, marker.encode())
             try:
-                channel.exec_command(_marked(mark, f"exec sh -c {shlex.quote(text)}"))
+                channel.exec_command(_with_marker(marker, f"exec sh -c {shlex.quote(text)}"))
             except (SSHException, EOFError, OSError) as error:
                 connection.close_session(channel)
                 raise connection.failed("the command did not start", error, deadline, text) from None
@@ -310,7 +316,7 @@ class Remote:
         opened: list[Channel] = []
         try:
             while len(opened) < up_to:
-                opened.append(connection.transport.open_session(timeout=max(0.001, deadline.left_s())))
+                opened.append(connection.transport.open_session(timeout=max(0.001, deadline.remaining_s())))
         except ChannelException:
             pass
         except (SSHException, EOFError, OSError) as error:
@@ -330,14 +336,14 @@ class Remote:
         with _source(source) as file:
             digest = hashlib.file_digest(file, "sha256").hexdigest()
             file.seek(0)
-            place, parent = shlex.quote(path), shlex.quote(os.path.dirname(path) or ".")
-            known = f"if test -f {place}; then sha256sum < {place} && chmod {mode:o} -- {place}; fi"
-            there = self._transfer(f"mkdir -p -- {parent} && {known}", deadline)
-            if there.text.split()[:1] == [digest]:
+            quoted, parent = shlex.quote(path), shlex.quote(os.path.dirname(path) or ".")
+            checksum = f"if test -f {quoted}; then sha256sum < {quoted} && chmod {mode:o} -- {quoted}; fi"
+            remote_sum = self._transfer(f"mkdir -p -- {parent} && {checksum}", deadline)
+            if remote_sum.text.split()[:1] == [digest]:
                 return False
             content = file.read()
-            words = ["sh", "-c", PUT, "sh", path, f"{path}.{digest[:8]}", f"{mode:o}", str(len(content))]
-            self._transfer(shlex.join(words), deadline, content)
+            argv = ["sh", "-c", PUT, "sh", path, f"{path}.{digest[:8]}", f"{mode:o}", str(len(content))]
+            self._transfer(shlex.join(argv), deadline, content)
         return True
 
     def get(self, path: str, local: Path | str, *, deadline_s: float = 60.0) -> None:
@@ -359,7 +365,7 @@ class Remote:
 
     def _transfer(self, command: str, deadline: Deadline, content: bytes | None = None) -> Completed:
         """One step of a transfer, whose deadline is stretched already."""
-        return self.run(command, input=content, deadline_s=deadline.left_s() / self.slowness, idempotent=True)
+        return self.run(command, input=content, deadline_s=deadline.remaining_s() / self.slowness, idempotent=True)
 
     # --- connections --------------------------------------------------------------------------------------------------
 
@@ -372,7 +378,7 @@ class Remote:
         connection = self._connected(deadline)
         try:
             return connection.transport.open_channel(
-                "direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=max(0.001, deadline.left_s())
+                "direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=max(0.001, deadline.remaining_s())
             )
         except ChannelException as error:
             if error.code == 1:
@@ -388,9 +394,9 @@ class Remote:
             raise connection.failed(f"{host} port {port} did not answer", error, deadline) from None
 
 
-def _marked(mark: str, command: str) -> str:
-    """A command for a login shell of any kind, with the mark before its output."""
-    return f"exec sh -c {shlex.quote(f'echo {mark}; {command}')}"
+def _with_marker(marker: str, command: str) -> str:
+    """A command for a login shell of any kind, with the marker before its output."""
+    return f"exec sh -c {shlex.quote(f'echo {marker}; {command}')}"
 
 
 @contextlib.contextmanager

@@ -41,7 +41,7 @@ def labs_of(pids: list[int]) -> list[Path]:
     found = []
     for one in lab.running():  # every lab of this machine: another's may end meanwhile
         with contextlib.suppress(OSError):
-            if one.ephemeral and parent_of(one.warden_pid) in pids:
+            if one.ephemeral and parent_of(one.supervisor_pid) in pids:
                 found.append(one.directory)
     return found
 
@@ -82,7 +82,7 @@ def test_a_campaign_killed_in_the_middle_of_a_run_leaves_clean_hosts_and_counts_
     finally:
         process.kill()
     assert made
-    until(lambda: not any(directory.exists() for directory in made), "the lab's warden swept it")
+    until(lambda: not any(directory.exists() for directory in made), "the lab's supervisor swept it")
     (history,) = storm(campaign)
     check(history)  # it can be read, up to the cut
 

@@ -63,7 +63,7 @@ def test_a_folder_whose_state_was_lost_with_the_power_can_be_removed(lab: Lab, h
     assert cleaned(lab, "--force") == {"n1": NOTHING | {"gone": {LOST: ""}}}
 
 
-def test_a_folder_goes_when_its_injector_and_guardian_were_killed_and_not_before(lab: Lab, host: Remote) -> None:
+def test_a_folder_goes_when_its_injector_and_watchdog_were_killed_and_not_before(lab: Lab, host: Remote) -> None:
     injector = f"{RUNS}/killed/injector"
     host.put(archive.build("onethrone.nemesis.injector"), f"{injector}/{ARCHIVE}")
     host.run(f"python3 {injector}/{ARCHIVE} serve --dir {injector} --lease 600")

@@ -7,7 +7,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from onethrone.harness import HarnessError
-from onethrone.harness.hosts.host_clock import STOOD_STILL_NS, HostClock, Standstill, TimeUnknown, WallClock
+from onethrone.harness.hosts.host_clock import STALL_MIN_NS, HostClock, Stall, TimeUnknown, WallClock
 
 MS = 1_000_000
 S = 1000 * MS
@@ -19,7 +19,7 @@ class Host:
     def __init__(self, ahead: int = 0, drift: float = 0.0, frozen: tuple[tuple[int, int], ...] = ()) -> None:
         self.ahead, self.drift, self.frozen = ahead, drift, frozen
         self.clock = HostClock()
-        self.stood_still: list[Standstill] = []
+        self.stood_still: list[Stall] = []
         self.heard: list[int] = []
         self.answered: list[int] = []
 
@@ -89,7 +89,7 @@ def test_the_stamp_of_the_message_that_a_report_came_with_bounds_it() -> None:
     """So nothing has to wait for the next exchange."""
     host = Host()
     host.ask(0, 1 * MS, 0, 1 * MS)
-    host.clock.told(310 * MS, 312 * MS)
+    host.clock.add_message(310 * MS, 312 * MS)
     ours, error = host.clock.to_controller_time(300 * MS)
     assert abs(ours - 300 * MS) <= error < 3 * MS
 
@@ -102,7 +102,7 @@ def test_what_a_host_reports_after_it_stood_still_is_not_dated_into_the_standsti
         now = host.ask(now, 2 * MS, 0, 3 * MS) + 500 * MS
     thaw = 55_900 * MS
     before, after = 40_700 * MS, thaw + 100 * MS
-    host.clock.told(host.time(after) + 5 * MS, after + 8 * MS)
+    host.clock.add_message(host.time(after) + 5 * MS, after + 8 * MS)
     # Nothing but that message is known yet: both happened before it came, and the host may have stood still meanwhile.
     for when in (before, after):
         host.is_true(when)
@@ -116,7 +116,7 @@ def test_what_a_host_reports_after_it_stood_still_is_not_dated_into_the_standsti
 
 
 @given(
-    st.integers(0, 14 * S).filter(lambda lost: lost == 0 or lost > 2 * STOOD_STILL_NS),
+    st.integers(0, 14 * S).filter(lambda lost: lost == 0 or lost > 2 * STALL_MIN_NS),
     st.integers(0, 500 * MS),
     st.lists(st.integers(0, 20 * MS), min_size=40, max_size=40),
     st.floats(-450e-6, 450e-6),
@@ -153,7 +153,7 @@ def test_facts_that_contradict_each_other_are_dropped() -> None:
     """Our own machine was suspended for 30 s: its clock stood still, and the host's did not."""
     clock = HostClock()
     clock.exchange(0, 0, 0, 2 * MS)
-    clock.told(40 * S, 10 * S)
+    clock.add_message(40 * S, 10 * S)
     with pytest.raises(TimeUnknown, match="before anything was heard"):
         clock.to_controller_time(5 * S)
     clock.exchange(10_100 * MS, 40_101 * MS, 40_101 * MS, 10_102 * MS)
@@ -199,7 +199,7 @@ JITTER = 20_000
 
 
 def seen(clock: WallClock, host_ns: int, ahead: int) -> None:
-    clock.seen(host_ns, ahead, ahead + JITTER)
+    clock.add_reading(host_ns, ahead, ahead + JITTER)
 
 
 def test_a_wall_clock_that_nobody_sets_is_as_good_as_its_measurement() -> None:

@@ -36,7 +36,7 @@ def injector() -> tuple[Injector, list[Line], list[int]]:
 
 
 def hear(made: Injector, **message: Any) -> None:
-    made._hear(json.dumps({**timestamps(), **message}).encode())
+    made._on_message(json.dumps({**timestamps(), **message}).encode())
 
 
 def test_lines_that_come_again_are_not_taken() -> None:
@@ -99,7 +99,7 @@ def test_lines_count_as_received_when_they_were_used_and_not_before() -> None:
 
 
 class Channel:
-    """What a resident said, line by line, and then nothing more."""
+    """What a daemon said, line by line, and then nothing more."""
 
     stderr = ""
 
@@ -175,14 +175,14 @@ def test_one_host_to_which_no_heartbeat_can_be_sent_is_lost_and_the_others_get_t
     def beat(name: str) -> None:
         beats[name] += 1
         if min(beats.values()) > 3:
-            hosts._ending.set()
+            hosts._stopping.set()
 
     for name in beats:
         hosts[name].ping = lambda name=name: beat(name)  # type: ignore[method-assign,misc]
     hosts["n2"].prepare = lambda *_: 1 / 0  # type: ignore[method-assign,assignment]
     hosts["n2"]._process = Channel()  # type: ignore[assignment]
-    hosts._heart.start()
-    hosts._heart.join(30)
+    hosts._heartbeat.start()
+    hosts._heartbeat.join(30)
     assert min(beats.values()) > 3
     assert "ZeroDivisionError" in hosts["n2"].lost
 
@@ -195,15 +195,15 @@ def test_a_host_that_is_ready_gets_heartbeats_while_another_still_starts() -> No
     hosts["n1"].start = lambda *_: None  # type: ignore[method-assign]
     hosts["n2"].start = lambda *_: heard.append(beat.wait(DEADLINE_S))  # type: ignore[method-assign]
     hosts.start()
-    hosts._ending.set()
-    hosts._heart.join(DEADLINE_S)
+    hosts._stopping.set()
+    hosts._heartbeat.join(DEADLINE_S)
     assert heard == [True]
 
 
 def test_what_is_not_json_is_survived() -> None:
     made, lines, _ = injector()
     for garbage in (b"\xff garbage", b"[" * 100_000, b"7", b'"Welcome to n1"'):
-        made._hear(garbage)
+        made._on_message(garbage)
     hear(made, stream="s", offset=0, next=2, lines=["a"])
     assert lines == ["a"]
 
@@ -214,7 +214,7 @@ def test_nothing_was_done_before_it_was_asked_for_or_after_its_answer_whatever_t
     sent = time.monotonic_ns() - 300 * MS
     made.clock.exchange(sent - 500 * MS, sent - 400 * MS, sent - 400 * MS, sent - 400 * MS)
     pending = made.prepare({"do": "something"})
-    pending.sendings, pending.sent_ns = 1, sent
+    pending.attempts, pending.sent_ns = 1, sent
     made._pending[pending.number] = pending
     hear(made, id=pending.number, ok=True, heard=sent + 5 * MS, sent=sent + 5 * MS)
     assert pending.answer is not None

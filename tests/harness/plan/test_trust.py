@@ -374,13 +374,13 @@ import os, sys
 sys.path[:] = filter(None, sys.path)  # as for the installed command; children would inherit a -P
 from pathlib import Path
 from onethrone.harness.campaign.child import Child
-from onethrone.harness.hosts.power_command import guardian
+from onethrone.harness.hosts.power_command import watchdog
 from onethrone.harness.simulator.worker import make_processes
 from onethrone.harness.systems import pypi, registry
 
 child = Child(["command", "--help"], Path("."), 1.0)
 assert child._process.wait() == 0, Path("log").read_text()
-guard = guardian.start(["true"], 1.0)
+guard = watchdog.start(["true"], 1.0)
 guard.communicate()
 assert guard.returncode == 0
 try:

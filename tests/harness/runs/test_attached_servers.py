@@ -151,7 +151,7 @@ def test_a_log_that_never_ends_takes_no_more_disk_than_it_may(host: Ensemble, mo
 def test_a_server_is_up_again_after_its_injector_was_killed_in_the_middle_of_a_fault(
     host: Ensemble, server: int
 ) -> None:
-    """The guardian starts it.  This test is the last one: there is no injector after it."""
+    """The watchdog starts it.  This test is the last one: there is no injector after it."""
     host.ask("n1", "kill", fault="f1")
     host.sh("n1", f"kill -9 $(cat {DIRECTORY}/pid)")
     assert pid_of(host) != server

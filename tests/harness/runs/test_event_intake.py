@@ -198,7 +198,7 @@ def test_injectors_killed_while_the_controller_stood_still_accuse_nobody(run: Ru
     accuses_nobody(verdict)
 
 
-def test_a_server_whose_injector_and_guardian_were_killed_is_ended_by_the_controller(run: Run) -> None:
+def test_a_server_whose_injector_and_watchdog_were_killed_is_ended_by_the_controller(run: Run) -> None:
     on_host(run.lab, "n2", "pkill -9 -f '[o]nethrone-injector.pyz serve'")
     stays = [line for line in ours(run.lab, "n2") if "onethrone-node.pyz" in line]
     assert stays, "nobody is left who would end it"

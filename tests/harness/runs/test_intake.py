@@ -64,7 +64,7 @@ class LocalHosts:
             injector = self.injector(host)
             injector._streams[EVENTS] = ("/d/events", 0)
             injector.clock.exchange(*[time.monotonic_ns()] * 4)
-            injector.wall_clock.seen(time.monotonic_ns(), *timestamps()["wall"])
+            injector.wall_clock.add_reading(time.monotonic_ns(), *timestamps()["wall"])
 
     def injector(self, host: str) -> Injector:
         return self.deployment._injectors[host]
@@ -74,16 +74,16 @@ class LocalHosts:
             file.write(b"".join(lines))
 
     def listen(self) -> None:
-        """Everything that is in the files comes, as the resident would push it."""
+        """Everything that is in the files comes, as the daemon would push it."""
         for host, tail in self.tails.items():
             while push := tail.read():
-                self.injector(host)._hear(json.dumps({**push, **timestamps()}).encode())
+                self.injector(host)._on_message(json.dumps({**push, **timestamps()}).encode())
 
     def end(self) -> Verdict:
-        """As a run ends: everything is counted, by the intake, as the resident answers a drain."""
+        """As a run ends: everything is counted, by the intake, as the daemon answers a drain."""
         self.listen()
         for host, tail in self.tails.items():
-            injector, counted = self.injector(host), tail.counted()
+            injector, counted = self.injector(host), tail.summary()
             injector.request = lambda *_, c=counted: _Drained(c)  # type: ignore[method-assign,assignment]
         streams = self.intake.drain(5.0)
         ended = {
@@ -101,7 +101,7 @@ class LocalHosts:
 
 
 class _Drained:
-    """The answer of a resident to `drain`."""
+    """The answer of a daemon to `drain`."""
 
     def __init__(self, counted: dict[str, Any]) -> None:
         self._counted = counted
@@ -272,8 +272,8 @@ def test_a_log_line_is_dated_by_the_wall_clock_of_its_time(tmp_path: Path) -> No
     first, last = NOW(), NOW() + 10**9
     (_, high) = timestamps()["wall"]
     injector.clock.exchange(last, last, last, last)
-    injector.wall_clock.seen(first, high, high)
-    injector.wall_clock.seen(last, high - 3600 * 10**9, high - 3600 * 10**9)
+    injector.wall_clock.add_reading(first, high, high)
+    injector.wall_clock.add_reading(last, high - 3600 * 10**9, high - 3600 * 10**9)
     at = HostTime(wall_ns=first + high + 3 * 10**8, error_ns=500_000)
     assert hosts.intake._record("n2", "state", {"role": "LOOKING"}, at) == ""
     at = HostTime(wall_ns=last + high - 3600 * 10**9 - 10**8, error_ns=500_000)
@@ -311,7 +311,7 @@ def test_a_wall_clock_that_was_set_back_turns_no_reports_of_a_host_around(hosts:
     for half in range(17):
         at = start + half * s // 2
         injector.clock.exchange(at, at, at, at)
-        injector.wall_clock.seen(at, 0 if half <= 6 else -2 * s, 0 if half <= 6 else -2 * s)
+        injector.wall_clock.add_reading(at, 0 if half <= 6 else -2 * s, 0 if half <= 6 else -2 * s)
 
     def line(word: str, at_ms: int) -> None:
         wall = start + at_ms * s // 1000 - (2 * s if at_ms > 3250 else 0)
@@ -348,7 +348,7 @@ def test_a_host_that_was_starved_before_it_was_first_heard_is_starved_from_then_
     clock = hosts.injector("n2").clock
     assert clock.first is not None
     event = {"event": "starved", "seq": 0, "host_time": clock.first - 10**9, "late_ns": 9 * 10**8}
-    clock.told(NOW(), NOW())
+    clock.add_message(NOW(), NOW())
     hosts.intake.on_event("n2", event)
     assert hosts.intake.errors == []
     (starved,) = hosts.ops("starved")
@@ -377,7 +377,7 @@ def test_what_makes_a_run_incomplete_is_said_at_once(
 ) -> None:
     hosts.deployment._monitor._progress = Progress()
     now = NOW()
-    hosts.injector("n2").clock.told(now, now)
+    hosts.injector("n2").clock.add_message(now, now)
     hosts.intake.on_event("n2", {"host_time": now, "seq": 0, **event})
     if says:
         assert hosts.intake.errors[0].startswith(says)
@@ -450,7 +450,7 @@ def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_tim
     since = time.monotonic_ns()
     hosts.write("n1", leads(1, 1))
     hosts.listen()
-    hosts.intake.on_event("n1", {"event": "stood-still", "since": since, "until": since + 9, "lost_ns": 14_400_000_000})
+    hosts.intake.on_event("n1", {"event": "stalled", "since": since, "until": since + 9, "lost_ns": 14_400_000_000})
     verdict = hosts.end()
     assert [(op.process, op.value["late_ns"]) for op in hosts.ops("starved")] == [("n1", 14_400_000_000)]
     assert [op.value["stood_still"] for op in hosts.ops("recovered")] == [True]

@@ -84,14 +84,14 @@ def test_a_fault_that_is_disarmed_or_undone_does_nothing_when_its_event_comes(on
 
 
 def test_what_is_armed_when_the_injector_is_killed_never_happens() -> None:
-    """Its guardian ends the server a lease later, so it is alive when the event comes."""
+    """Its watchdog ends the server a lease later, so it is alive when the event comes."""
     with ensemble(1) as hosts:
         pid = hosts.start("n1", IDLE)
         say(hosts, "nothing")
         armed(hosts, "pause", "f1")
-        resident = hosts.ask("n1", "hello")["pid"]
-        hosts.sh("n1", f"kill -9 {resident}")
-        wait_for(lambda: hosts.state("n1", resident) == "", "the injector is gone")
+        daemon = hosts.ask("n1", "hello")["pid"]
+        hosts.sh("n1", f"kill -9 {daemon}")
+        wait_for(lambda: hosts.state("n1", daemon) == "", "the injector is gone")
         say(hosts, "elected")
         assert hosts.state("n1", pid) in RUNNING
         hosts.sh("n1", f"kill -9 {pid}; rm {EVENTS}")

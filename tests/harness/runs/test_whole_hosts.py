@@ -151,7 +151,7 @@ def test_a_host_that_stays_frozen_is_named_with_the_command_that_thaws_it(tmp_pa
 
 
 def test_a_controller_that_was_silent_for_a_lease_can_thaw_and_freeze_again(tmp_path: Path) -> None:
-    """As after Ctrl-Z: the guardian has thawed the host by then, and ended."""
+    """As after Ctrl-Z: the watchdog has thawed the host by then, and ended."""
     script, state = tmp_path / "cloud", tmp_path / "state"
     script.write_text(
         f"#!/bin/sh\ncase $1 in\nstatus) cat {state};;\nfreeze) echo frozen | tee {state};;\n"
@@ -160,9 +160,9 @@ def test_a_controller_that_was_silent_for_a_lease_can_thaw_and_freeze_again(tmp_
     script.chmod(0o755)
     with PowerController(PowerCommand((str(script),)), 30) as power:
         power.do(FREEZE, "n1")
-        assert power._guardian is not None
-        power._guardian.kill()
-        power._guardian.wait(60)
+        assert power._watchdog is not None
+        power._watchdog.kill()
+        power._watchdog.wait(60)
         power.do(THAW, "n1")
         power.do(FREEZE, "n1")
     assert state.read_text() == "running\n"

@@ -1,4 +1,4 @@
-"""The injector's life: leases, guardians, bad input, and what is left over."""
+"""The injector's life: leases, watchdogs, bad input, and what is left over."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_when_the_controller_comes_back_after_its_lease_it_learns_what_was_heale
         assert hosts.table("n1") == ""
 
 
-def test_when_the_injector_is_killed_its_guardian_heals_the_host_and_then_ends_the_server() -> None:
+def test_when_the_injector_is_killed_its_watchdog_heals_the_host_and_then_ends_the_server() -> None:
     with ensemble(1, LEASE_S) as hosts:
         pid = tormented(hosts)
         hosts.sh("n1", f"kill -9 $(cat {DIRECTORY}/pid)")
@@ -94,7 +94,7 @@ def test_when_the_injector_is_killed_its_guardian_heals_the_host_and_then_ends_t
 HEAL = f"python3 {DIRECTORY}/onethrone-injector.pyz heal --dir {DIRECTORY}"
 
 
-def test_when_injector_and_guardian_are_killed_a_command_heals_the_host_and_ends_the_server_and_nobody_else() -> None:
+def test_when_injector_and_watchdog_are_killed_a_command_heals_the_host_and_ends_the_server_and_nobody_else() -> None:
     with ensemble(1) as hosts:
         pid = tormented(hosts)
         stranger = hosts.remotes["n1"].spawn("exec sleep 611")
@@ -115,27 +115,27 @@ def test_an_injector_that_hangs_is_ended_and_what_it_left_is_healed() -> None:
         nothing_is_left(hosts)
 
 
-def test_when_the_guardian_is_gone_no_fault_is_begun_that_nobody_would_heal() -> None:
+def test_when_the_watchdog_is_gone_no_fault_is_begun_that_nobody_would_heal() -> None:
     with ensemble(1) as hosts:
         hosts.start("n1", IDLE)
-        resident = hosts.sh("n1", f"cat {DIRECTORY}/pid")
-        guardian = int(hosts.sh("n1", f"pgrep -P {resident} -f '[i]njector.pyz'"))
-        hosts.sh("n1", f"kill -9 {guardian}")
-        wait_for(lambda: hosts.state("n1", guardian) == "", "the guardian has died of it")
-        assert "the guardian is gone" in hosts.refused("n1", "net", fault="f1", links=DROP)
-        assert "the guardian is gone" in hosts.refused("n1", "pause", fault="f2")
+        daemon = hosts.sh("n1", f"cat {DIRECTORY}/pid")
+        watchdog = int(hosts.sh("n1", f"pgrep -P {daemon} -f '[i]njector.pyz'"))
+        hosts.sh("n1", f"kill -9 {watchdog}")
+        wait_for(lambda: hosts.state("n1", watchdog) == "", "the watchdog has died of it")
+        assert "the watchdog is gone" in hosts.refused("n1", "net", fault="f1", links=DROP)
+        assert "the watchdog is gone" in hosts.refused("n1", "pause", fault="f2")
         assert hosts.ask("n1", "status")["faults"] == []
         assert hosts.table("n1") == ""
 
 
-def test_without_a_guardian_a_fault_can_still_be_undone() -> None:
+def test_without_a_watchdog_a_fault_can_still_be_undone() -> None:
     with ensemble(1) as hosts:
         pid = hosts.start("n1", IDLE)
         hosts.ask("n1", "pause", fault="f1")
-        resident = hosts.sh("n1", f"cat {DIRECTORY}/pid")
-        guardian = int(hosts.sh("n1", f"pgrep -P {resident} -f '[i]njector.pyz'"))
-        hosts.sh("n1", f"kill -9 {guardian}")
-        wait_for(lambda: hosts.state("n1", guardian) == "", "the guardian has died of it")
+        daemon = hosts.sh("n1", f"cat {DIRECTORY}/pid")
+        watchdog = int(hosts.sh("n1", f"pgrep -P {daemon} -f '[i]njector.pyz'"))
+        hosts.sh("n1", f"kill -9 {watchdog}")
+        wait_for(lambda: hosts.state("n1", watchdog) == "", "the watchdog has died of it")
         assert hosts.ask("n1", "undo", fault="f1")["pid"] == pid
         assert hosts.state("n1", pid) in RUNNING
 
@@ -172,13 +172,13 @@ def test_a_cut_that_could_not_be_undone_is_undone_when_it_is_asked_for_again(one
     assert one.table("n1") == ""
 
 
-def test_a_guardian_removes_the_rules_as_soon_as_it_can() -> None:
+def test_a_watchdog_removes_the_rules_as_soon_as_it_can() -> None:
     with ensemble(1) as hosts:
         hosts.ask("n1", "net", fault="f1", links=DROP)
-        resident = hosts.sh("n1", f"cat {DIRECTORY}/pid")
+        daemon = hosts.sh("n1", f"cat {DIRECTORY}/pid")
         with without_nft(hosts):
-            hosts.sh("n1", f"kill -9 {resident}")
-            wait_for(lambda: "healing" in hosts.sh("n1", f"cat {DIRECTORY}/injector.log"), "the guardian is at it")
+            hosts.sh("n1", f"kill -9 {daemon}")
+            wait_for(lambda: "healing" in hosts.sh("n1", f"cat {DIRECTORY}/injector.log"), "the watchdog is at it")
         wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
         nothing_is_left(hosts)
 
@@ -307,11 +307,11 @@ def test_capabilities_are_found_by_trying(one: Ensemble) -> None:
 
 def test_a_hundred_faults_add_no_thread_no_descriptor_and_no_process(one: Ensemble) -> None:
     one.start("n1", IDLE, clock="monotonic")
-    resident = one.sh("n1", f"cat {DIRECTORY}/pid")
+    daemon = one.sh("n1", f"cat {DIRECTORY}/pid")
 
     def counts() -> list[int]:
         here = [threading.active_count(), len(os.listdir("/proc/self/fd"))]
-        listed = f"ls /proc/{resident}/fd | wc -l; ls /proc/{resident}/task | wc -l; pgrep -P {resident} | wc -l"
+        listed = f"ls /proc/{daemon}/fd | wc -l; ls /proc/{daemon}/task | wc -l; pgrep -P {daemon} | wc -l"
         return here + [int(count) for count in one.sh("n1", listed).split()]
 
     def torment(number: int) -> None:

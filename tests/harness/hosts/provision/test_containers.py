@@ -83,14 +83,14 @@ def broken(box: Sandbox, *programs: str) -> None:
 
 @NEEDS_ROOT
 @pytest.mark.skipif(not shutil.which("runc", path=PATH), reason="there is no runc; `make test-all` installs it")
-def test_another_runtime_is_found_by_trial_and_its_cgroups_go_when_the_warden_is_killed(image: Path) -> None:
+def test_another_runtime_is_found_by_trial_and_its_cgroups_go_when_the_supervisor_is_killed(image: Path) -> None:
     with sandbox() as box:
         broken(box, "crun")
         folder = box.home / "hosts"
         box.onethrone("hosts", "up", "--hosts", "containers:2", "--dir", folder)
         assert box.as_root(f"ssh -F {folder}/ssh_config n2 hostname") == "n2\n"
         assert cgroups_of(str(folder))
-        box.as_root(f"kill -9 {json.loads((folder / 'lab.json').read_text())['warden']}")
+        box.as_root(f"kill -9 {json.loads((folder / 'lab.json').read_text())['supervisor']}")
         until(lambda: not folder.exists(), 60, "the hosts' folder is gone")
         assert cgroups_of(str(folder)) == []
 

@@ -180,12 +180,12 @@ def goes(what: str, left: Callable[[], object], since: float, lease_s: float = 0
 
 
 @pytest.mark.parametrize("kind", MADE)
-def test_nothing_but_the_image_is_left_when_controller_warden_and_keeper_are_killed(kind: HostKind) -> None:
+def test_nothing_but_the_image_is_left_when_controller_supervisor_and_keeper_are_killed(kind: HostKind) -> None:
     with sandbox(ordinary=kind.ordinary) as box:
         site, before = Site(kind, box), box.traces()
         controller = site.in_mid_run("killed", FULL, 200, "--hosts", kind.hosts, "--lease", str(6 * kind.lease_s))
         (folder,) = (trace for trace in box.traces() if trace.startswith("/var/tmp/"))
-        killed = site.kill(controller, "harness[.]cli|provision[.]warden")
+        killed = site.kill(controller, "harness[.]cli|provision[.]supervisor")
         goes("the hosts", lambda: [*box.traces() - before, *container_host.cgroups_of(folder)], killed)
         until_it_ends(controller, 60)
         assert site.image is None or any(site.image.iterdir())

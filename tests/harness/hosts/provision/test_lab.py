@@ -216,13 +216,13 @@ def test_a_standing_lab_outlives_the_command_that_made_it_until_it_is_ended(tmp_
         assert (again.returncode, "a lab is here already" in again.stderr) == (254, True)
         unknown = onethrone("lab", "shell", "n9", "--dir", at)
         assert (unknown.returncode, "n1, n2" in unknown.stderr) == (254, True)
-        warden = Lab.open(at).warden_pid
+        supervisor = Lab.open(at).supervisor_pid
     finally:
         down = onethrone("lab", "down", "--dir", at)
     assert down.returncode == 0, down.stderr
     assert list(tmp_path.iterdir()) == []
     with contextlib.suppress(OSError):  # it has gone altogether
-        assert Path(f"/proc/{warden}/cmdline").read_bytes() == b"", "no more than a zombie is left"
+        assert Path(f"/proc/{supervisor}/cmdline").read_bytes() == b"", "no more than a zombie is left"
     for words in (["down"], ["shell", "n1"]):
         gone = onethrone("lab", *words, "--dir", at)
         assert gone.returncode == 254
@@ -314,7 +314,7 @@ def isolated(command: list[str]) -> list[str]:
         "raise",
         "interrupt",
         "kill the creator",
-        "kill the warden",
+        "kill the supervisor",
         "kill the keeper",
         "kill everything, then down",
         "kill the creator early",

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.lab, NEEDS_ROOT]
 NOBODY = 65534
 
 
-def folder_with(path: Path, mark: str = '{"warden": 1, "ephemeral": true}') -> Path:
+def folder_with(path: Path, mark: str = '{"supervisor": 1, "ephemeral": true}') -> Path:
     """Makes a folder that looks like a lab's, and returns a file in it that a sweep would remove."""
     path.mkdir()
     (path / "lab.json").write_text(mark)
@@ -35,17 +35,17 @@ def test_a_sweep_follows_no_link(tmp_path: Path) -> None:
     assert precious.exists()
 
 
-def test_a_warden_spares_what_has_taken_the_place_of_its_folder(tmp_path: Path) -> None:
+def test_a_supervisor_spares_what_has_taken_the_place_of_its_folder(tmp_path: Path) -> None:
     program = "import sys; from onethrone.harness.hosts.provision.lab import Lab; "
-    program += "print(Lab.up(1, sys.argv[1]).warden_pid); input()"
+    program += "print(Lab.up(1, sys.argv[1]).supervisor_pid); input()"
     words = [sys.executable, "-u", "-c", program, str(tmp_path / "lab")]
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as creator:
         assert creator.stdout is not None
-        its_warden = Path(f"/proc/{int(creator.stdout.readline())}/cwd")
+        its_supervisor = Path(f"/proc/{int(creator.stdout.readline())}/cwd")
         shutil.rmtree(tmp_path / "lab")
         with Lab.up(1, tmp_path / "lab") as new:
             creator.kill()
-            until(lambda: not its_warden.exists(), 60, "the old warden has ended")
+            until(lambda: not its_supervisor.exists(), 60, "the old supervisor has ended")
             assert new.ssh_config.exists()
 
 

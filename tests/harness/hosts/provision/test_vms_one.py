@@ -30,7 +30,7 @@ RUN = "/var/lib/onethrone/test-20261225T120000Z"
 DATA = f"{RUN}/data"
 
 KILL = f"import json, os; [os.kill(pid, 9) for pid, _ in json.load(open('{RUN}/injector/state.json'))['injector'][%d:]]"
-ENDS = {"undone": "", "killed": KILL % 1, "guardian killed": KILL % 0, "silent": ""}
+ENDS = {"undone": "", "killed": KILL % 1, "watchdog killed": KILL % 0, "silent": ""}
 AHEAD = "import time; print(max(time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) for _ in range(9)))"
 
 Start = Callable[[], Injector]
@@ -63,7 +63,7 @@ def test_a_machine_has_every_capability_and_a_network_that_leads_nowhere(made: H
     (report,) = check_hosts(made.names, made.ssh_config)
     assert report.usable, report.findings
     assert set(report.capabilities.values()) == {""}
-    assert clock_permission.why_not(report.facts) == ""
+    assert clock_permission.obstacle(report.facts) == ""
     (route,) = remote.run("ip route").text.splitlines()
     assert "scope link" in route
 
@@ -90,7 +90,7 @@ def test_a_frozen_machine_loses_the_time_and_one_without_power_what_was_not_sync
 
 
 def test_a_machines_clock_is_set_and_right_again_however_the_fault_ends(remote: Remote, started: Start) -> None:
-    """It is undone; or the injector is killed; or its guardian, too; or the controller is silent for a lease."""
+    """It is undone; or the injector is killed; or its watchdog, too; or the controller is silent for a lease."""
 
     def lead_s() -> float:
         return float(remote.run(["python3", "-Sc", AHEAD], deadline_s=60).text)
@@ -110,7 +110,7 @@ def test_a_machines_clock_is_set_and_right_again_however_the_fault_ends(remote: 
             injector.request("undo", 60, fault="f2").expect()
         injector.close()
         remote.run(f"python3 -c {shlex.quote(command)}", deadline_s=60)
-        if how == "guardian killed":
+        if how == "watchdog killed":
             clean(remote, "/var/lib/onethrone")
         until(lambda: abs(lead_s() - right_s) < 0.05, 120, f"the clock is right ({how})", every_s=1)
         clean(remote, "/var/lib/onethrone", force=True)
@@ -122,7 +122,7 @@ def test_a_machines_clock_is_set_and_right_again_however_the_fault_ends(remote: 
 def test_a_disk_is_slow_and_fails_and_nothing_of_it_stays_however_the_fault_ends(
     remote: Remote, started: Start
 ) -> None:
-    """It is undone; or the injector is killed; or its guardian, too; or the controller is silent for a lease."""
+    """It is undone; or the injector is killed; or its watchdog, too; or the controller is silent for a lease."""
     for how, command in ENDS.items():
         injector = started()
         injector.request("mount", 120, path=DATA, mapped=True).expect()
@@ -151,7 +151,7 @@ def test_a_disk_is_slow_and_fails_and_nothing_of_it_stays_however_the_fault_ends
         injector.close()
         if command:
             remote.run(f"python3 -c {shlex.quote(command)}", deadline_s=60)
-        if how == "guardian killed":
+        if how == "watchdog killed":
             clean(remote, "/var/lib/onethrone")
         until(lambda: not left(remote), 120, f"nothing is left ({how})", every_s=1)
         clean(remote, "/var/lib/onethrone", force=True)

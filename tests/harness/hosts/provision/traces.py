@@ -23,7 +23,7 @@ lab = Lab.up(3, sys.argv[1], ephemeral=sys.argv[2] == "ephemeral")
 stays = "setsid sleep 1000 >/dev/null 2>&1 </dev/null &"
 subprocess.run(["ssh", "-F", lab.ssh_config, "n1", stays], check=True, timeout=60)
 session = subprocess.Popen(["ssh", "-F", lab.ssh_config, "n2", "sleep 1000"])
-print(lab.warden_pid, flush=True)
+print(lab.supervisor_pid, flush=True)
 word = sys.stdin.readline().strip()
 if word == "down":
     lab.down()
@@ -79,7 +79,7 @@ def children_of(pid: int) -> list[int]:
     return [int(word) for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
-def end(way: str, creator: "subprocess.Popen[str]", warden: int, directory: Path) -> None:
+def end(way: str, creator: "subprocess.Popen[str]", supervisor: int, directory: Path) -> None:
     assert creator.stdin is not None
     if way in ("down", "raise", "return"):
         creator.stdin.write(way + "\n")
@@ -89,14 +89,14 @@ def end(way: str, creator: "subprocess.Popen[str]", warden: int, directory: Path
         creator.stdin.write("interrupt\n")
         creator.stdin.flush()
         creator.send_signal(signal.SIGINT)
-    elif way == "kill the warden":
-        os.kill(warden, signal.SIGKILL)
+    elif way == "kill the supervisor":
+        os.kill(supervisor, signal.SIGKILL)
     elif way == "kill the keeper":
-        _sweeper, keeper = children_of(warden)
+        _sweeper, keeper = children_of(supervisor)
         os.kill(keeper, signal.SIGKILL)
     elif way == "kill everything, then down":
-        os.kill(warden, signal.SIGSTOP)
-        for pid in (*children_of(warden), warden):
+        os.kill(supervisor, signal.SIGSTOP)
+        for pid in (*children_of(supervisor), supervisor):
             os.kill(pid, signal.SIGKILL)
         reap()
         from onethrone.harness.hosts.provision.lab import end as end_lab
@@ -119,9 +119,9 @@ def one_way(way: str, directory: Path) -> dict[str, object]:
         text=True,
     )
     assert creator.stdout is not None
-    warden = int(creator.stdout.readline())
+    supervisor = int(creator.stdout.readline())
     during = {kind: len([one for one in found if one not in before[kind]]) for kind, found in traces(directory).items()}
-    end(way, creator, warden, directory)
+    end(way, creator, supervisor, directory)
     return {"during": during, "left": wait_until_clean(before, directory)}
 
 
