@@ -39,4 +39,4 @@ def test_nothing_is_left_of_a_disk_however_far_its_making_came(tmp_path: Path) -
 def test_the_hosts_own_disk_is_never_made_slow(tmp_path: Path) -> None:
     host = Host(str(tmp_path), lambda *_, **__: None, lambda *_: None, lambda _: None)
     with pytest.raises(Refused, match="the host's own disk"):
-        next(DiskFaultAction(host).begin({"fault": "f1", "delay_ms": 100}))
+        next(DiskFaultAction(host).apply({"fault": "f1", "delay_ms": 100}))
