@@ -34,7 +34,8 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -127,68 +128,89 @@ def draw(
     _check_kinds(kinds, capabilities)
     if servers < 3:
         raise ScheduleError(f"an ensemble of {servers} loses its quorum with any server; a schedule needs at least 3")
-    fault_s = 1.2 * detect_s + 1.0
-    burst_s = 0.4 + fault_s + settle_s
+    burst_s = _burst_s(detect_s, settle_s)
+    _check_duration(duration_s, recovery_s, burst_s)
     warm_up, majority_at, recovery = _phases(duration_s, recovery_s)
-    bursts = int((majority_at - warm_up) / burst_s)
-    if duration_s < MIN_DURATION_S or bursts < 1:
-        shortest_s = _shortest_duration_s(burst_s, recovery_s)
-        raise TooShort(
-            f"{duration_s:g} s is too short for a storm and two recovery phases of {recovery:g} s; "
-            f"take {shortest_s:g} s or more"
-        )
     requested = kinds or default_kinds()
     usable = [name for name, kind in KINDS.items() if kind.needs in ("", *capabilities) and name in requested]
     rng = random.Random(f"storm {seed} {servers} {duration_s} {detect_s} {settle_s} {recovery} {usable}")
-    lasting_rng = random.Random(f"lasting {seed} {servers}")
-    trigger_rng = random.Random(f"triggers {seed} {servers}")
-    deposing_pool, pool = _TemplatePool(rng, deposing(), usable), _TemplatePool(rng, others(), usable)
+
     room_s = min((majority_at - warm_up) / 2, majority_at - warm_up - burst_s)
     faults = _long(random.Random(f"long {seed} {servers}"), usable, room_s, majority_at)
     bursts_end = faults[0].at_s if faults else majority_at
     faults += _restarting(random.Random(f"restart {seed} {servers}"), usable, restart_s, warm_up + burst_s, bursts_end)
     bursts_end = min((fault.at_s for fault in faults), default=majority_at)
-    bursts = int((bursts_end - warm_up) / burst_s)
-    burst_s = (bursts_end - warm_up) / bursts  # what is left over goes to the gaps
-    in_bursts_s = duration_s - (majority_at - bursts_end)
-    if settle_s > SETTLE_S:
-        in_bursts_s = bursts * (0.4 + fault_s + SETTLE_S)
-    extra_faults = max(2, round(FAULTS_PER_MINUTE * in_bursts_s / 60 / bursts) - 1)  # the deposing one
-    for start_s in (warm_up + burst_s * index for index in range(bursts)):
-        first, rest = (
-            deposing_pool.next() or pool.next(),
-            [pool.next() for _ in range(extra_faults + rng.choice((-1, 0, 0, 0, 1)))],
-        )
-        if first is not None:
-            faults.append(_timed(rng, first, start_s + rng.uniform(0, 0.3), fault_s, least_s=1.2 * detect_s))
-        secondary = [
-            _timed(rng, template, start_s + rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s)
-            for template in rest
-            if template is not None
-        ]
-        secondary = [
-            _lasting(lasting_rng, fault, start_s, burst_s, fault_s, bursts_end, lasting) for fault in secondary
-        ]
-        faults += [_triggered(trigger_rng, fault, start_s + burst_s, triggers, events) for fault in secondary]
+
+    lasting_rng, trigger_rng = random.Random(f"lasting {seed} {servers}"), random.Random(f"triggers {seed} {servers}")
+    counted_s = duration_s - (majority_at - bursts_end)
+    for burst in _bursts(rng, usable, warm_up, bursts_end, counted_s, detect_s, settle_s):
+        faults += burst.deposing
+        for fault in burst.others:
+            extended = _lasting(lasting_rng, fault, burst, _fault_s(detect_s), bursts_end, lasting)
+            faults.append(_triggered(trigger_rng, extended, burst.start_s + burst.length_s, triggers, events))
+
     isolate_leader = ISOLATE.kind in usable if isolate_leader is None else isolate_leader
     isolate_leader = isolate_leader and not any(_cuts_leader(fault, recovery) for fault in faults)
-    faults += _permanent(
-        rng,
-        usable,
-        (servers - 1) // 2 if tolerated_failures is None else tolerated_failures,
-        majority_at,
-        isolate_leader,
-    )
+    tolerated = (servers - 1) // 2 if tolerated_failures is None else tolerated_failures
+    faults += _permanent(rng, usable, tolerated, majority_at, isolate_leader)
     faults.sort(key=lambda fault: fault.at_s)
-    return Schedule(
-        seed=seed,
-        servers=servers,
-        duration_s=duration_s,
-        calm_s=round(warm_up, 3),
-        majority_at_s=round(majority_at, 3),
-        everyone_at_s=round(majority_at + recovery, 3),
-        faults=tuple(msgspec.structs.replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1)),
-    )
+    numbered = tuple(msgspec.structs.replace(fault, id=f"f{index}") for index, fault in enumerate(faults, 1))
+    calm_s, majority_at_s, everyone_at_s = round(warm_up, 3), round(majority_at, 3), round(majority_at + recovery, 3)
+    return Schedule(seed, servers, duration_s, calm_s, majority_at_s, everyone_at_s, numbered)
+
+
+class _Burst(NamedTuple):
+    start_s: float
+    length_s: float
+    deposing: list[Fault]
+    others: list[Fault]
+
+
+def _bursts(
+    rng: random.Random,
+    usable: Collection[str],
+    start_s: float,
+    end_s: float,
+    counted_s: float,
+    detect_s: float,
+    settle_s: float,
+) -> Iterator[_Burst]:
+    """The bursts from `start_s` to `end_s`.  They have `FAULTS_PER_MINUTE` for a time of `counted_s`."""
+    deposing_pool, pool = _TemplatePool(rng, deposing(), usable), _TemplatePool(rng, others(), usable)
+    fault_s = _fault_s(detect_s)
+    count = int((end_s - start_s) / _burst_s(detect_s, settle_s))
+    length_s = (end_s - start_s) / count  # what is left over goes to the gaps
+    if settle_s > SETTLE_S:
+        counted_s = count * _burst_s(detect_s, SETTLE_S)
+    other_count = max(2, round(FAULTS_PER_MINUTE * counted_s / 60 / count) - 1)  # less the deposing one
+    for at_s in (start_s + length_s * index for index in range(count)):
+        first = deposing_pool.next() or pool.next()
+        rest = [pool.next() for _ in range(other_count + rng.choice((-1, 0, 0, 0, 1)))]
+        yield _Burst(
+            at_s,
+            length_s,
+            [_timed(rng, first, at_s + rng.uniform(0, 0.3), fault_s, least_s=1.2 * detect_s)] if first else [],
+            [_timed(rng, other, at_s + rng.uniform(0, 0.4 * fault_s), 0.6 * fault_s) for other in rest if other],
+        )
+
+
+def _fault_s(detect_s: float) -> float:
+    """The time that a burst has for its faults."""
+    return 1.2 * detect_s + 1.0
+
+
+def _burst_s(detect_s: float, settle_s: float) -> float:
+    """The shortest length of a burst, with its gap."""
+    return 0.4 + _fault_s(detect_s) + settle_s
+
+
+def _check_duration(duration_s: float, recovery_s: float | None, burst_s: float) -> None:
+    warm_up, majority_at, recovery = _phases(duration_s, recovery_s)
+    if duration_s < MIN_DURATION_S or int((majority_at - warm_up) / burst_s) < 1:
+        raise TooShort(
+            f"{duration_s:g} s is too short for a storm and two recovery phases of {recovery:g} s; "
+            f"take {_shortest_duration_s(burst_s, recovery_s):g} s or more"
+        )
 
 
 def _phases(duration_s: float, recovery_s: float | None) -> tuple[float, float, float]:
@@ -248,19 +270,13 @@ def _timed(rng: random.Random, template: FaultTemplate, at_s: float, fault_s: fl
 
 
 def _lasting(
-    rng: random.Random,
-    fault: Fault,
-    start_s: float,
-    burst_s: float,
-    fault_s: float,
-    bursts_end: float,
-    probability: float,
+    rng: random.Random, fault: Fault, burst: _Burst, fault_s: float, bursts_end: float, probability: float
 ) -> Fault:
     """The fault, or a longer one that is over while the faults of a later burst are in force."""
     eligible = KINDS[fault.kind].outlasts and fault.targets in ONE_SERVER and fault.shape in ("", "isolate")
     if not eligible or rng.random() >= probability:
         return fault
-    end_s = start_s + rng.randint(1, LASTING_BURSTS_MAX) * burst_s + rng.uniform(0, fault_s)
+    end_s = burst.start_s + rng.randint(1, LASTING_BURSTS_MAX) * burst.length_s + rng.uniform(0, fault_s)
     if end_s > bursts_end:
         return fault
     return msgspec.structs.replace(fault, for_s=round(end_s - fault.at_s, 3))

@@ -119,9 +119,9 @@ def probe(
     privilege: Mapping[str, str],
     *,
     network: str = "",
-    given: Mapping[str, str] | None = None,
+    addresses: Mapping[str, str] | None = None,
 ) -> Reachability:
-    """Find the hosts' addresses, and try them.  `network` and `given` are the plan's.
+    """Find the hosts' addresses, and try them.  `network` and `addresses` are the plan's.
 
     `privilege`: what a command on the host begins with to run as root.
     """
@@ -139,9 +139,9 @@ def probe(
         return Reachability({}, tuple(sorted(problems)))
     own = {name: own[name] for name in remotes}  # which answered in any order
     options: dict[str, tuple[str, ...]] = {}
-    given = {name: str(ipaddress.ip_address(address)) for name, address in (given or {}).items()}
+    addresses = {name: str(ipaddress.ip_address(address)) for name, address in (addresses or {}).items()}
     for name in remotes:
-        options[name], why = _candidates(name, own, hosts, network, given)
+        options[name], why = _candidates(name, own, hosts, network, addresses)
         problems += [ReachabilityProblem(why, name, NAME_ADDRESSES)] if why else []
     if problems:
         return Reachability({}, tuple(problems))
@@ -180,15 +180,15 @@ def own_addresses(remote: Remote) -> tuple[str, ...]:
 
 
 def _candidates(
-    name: str, own: Mapping[str, Sequence[str]], hosts: Hosts, network: str, given: Mapping[str, str]
+    name: str, own: Mapping[str, Sequence[str]], hosts: Hosts, network: str, planned: Mapping[str, str]
 ) -> tuple[tuple[str, ...], str]:
     """The host's candidates, or none and the reason."""
     addresses = list(own[name])
     summary = f"it has {join_names(addresses)}" if addresses else "it has none that another host could reach"
-    if name in given:
-        within = [given[name]]
-        if given[name] not in addresses:
-            return (), f"{name} does not have the address {given[name]}, which the plan gives it; {summary}"
+    if name in planned:
+        within = [planned[name]]
+        if planned[name] not in addresses:
+            return (), f"{name} does not have the address {planned[name]}, which the plan gives it; {summary}"
     elif network:
         within = [
             candidate

@@ -116,7 +116,7 @@ def _reach(
     ports: Sequence[ServerPort],
     privilege: Mapping[str, str],
 ) -> Reachability:
-    return reachability.probe(remotes, hosts, ports, privilege, network=plan.network, given=plan.addresses)
+    return reachability.probe(remotes, hosts, ports, privilege, network=plan.network, addresses=plan.addresses)
 
 
 def _refuse_unusable(reports: Sequence[HostReport]) -> None:

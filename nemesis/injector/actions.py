@@ -173,7 +173,7 @@ class ClockAction(Action):
         return (yield from self._read_clock(server))
 
     def _strobe(self, server: ServerProcess, fault_id: str, period_ms: float) -> None:
-        """A strobe's timer: leap and stand still again; ends with the fault."""
+        """A strobe's timer: leap and stop again; ends with the fault."""
         clock = server.clock
         if clock is None or fault_id not in clock.faults:
             return
@@ -333,7 +333,7 @@ class KillAction(Action):
         for server in self.host.servers.values():
             if fault_id in server.down:
                 server.down.discard(fault_id)
-                if server.wanted:
+                if server.should_run:
                     try:
                         verified.update((yield from self.host.bring_up(server)))
                     except (Refused, OSError):
@@ -594,6 +594,6 @@ def restart_exited(host: Host) -> Operation:
     """Start each server that exited by itself, unless a fault holds it down."""
     verified: dict[str, Any] = {}
     for server in host.servers.values():
-        if server.proc is None and server.wanted and not server.down:
+        if server.proc is None and server.should_run and not server.down:
             verified.update((yield from host.bring_up(server)))
     return verified

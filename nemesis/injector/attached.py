@@ -67,7 +67,7 @@ class AttachedServer(ServerProcess):
         update_watchdog: Callable[[], None],
     ) -> None:
         super().__init__(folder, definition, notify)
-        self.wanted = True
+        self.should_run = True
         self._later = later
         self._update_watchdog = update_watchdog
         self._last_lines_until = 0.0
@@ -172,11 +172,11 @@ class AttachedServer(ServerProcess):
         proc = self.proc
         if proc is None or linux.alive(proc):
             return
-        asked, self._requested_stop, self.proc = self._requested_stop, "", None
+        requested, self._requested_stop, self.proc = self._requested_stop, "", None
         self._last_lines_until = time.monotonic() + LAST_LINES_S
         self._later(0.8 * LAST_LINES_S, lambda: self._log_exit(proc))
-        killed = {"how": "signal", "code": int(signal.SIGKILL)} if asked == "kill" else {"how": None, "code": None}
-        self._notify("stopped", server=self.name, pid=proc.pid, asked=asked or None, **killed)
+        killed = {"how": "signal", "code": int(signal.SIGKILL)} if requested == "kill" else {"how": None, "code": None}
+        self._notify("stopped", server=self.name, pid=proc.pid, asked=requested or None, **killed)
 
     def _log_exit(self, proc: linux.Identity) -> None:
         if not self.definition["log"]:

@@ -15,12 +15,12 @@ What libfaketime 0.9.10 does was found by experiment (with Python's asyncio and 
     `FAKETIME_DONT_FAKE_MONOTONIC` is looked at in the server's environment only: it is chosen when the server starts.
 *   `FAKETIME_NO_CACHE` is needed, or a change is seen only after 10 s.
 *   A process that sleeps in epoll does not notice a change until it wakes.  SIGSTOP and SIGCONT, one after the other,
-    wake it (signal(7): epoll_wait ends with EINTR); Python then works out anew how long it has to sleep.  A JVM's
+    wake it (signal(7): epoll_wait ends with EINTR); Python then recomputes how long it has to sleep.  A JVM's
     condition variables are not woken: they notice at their next time-out.
 
 The rules:
 
-1.  A clock never runs backwards, for no kernel's monotonic clock does: it jumps ahead, stands still, runs slow or fast.
+1.  A clock never runs backwards, for no kernel's monotonic clock does: it jumps ahead, stops, runs slow or fast.
     At the end of a fault a clock that is behind leaps to where it was ahead before, and one that has got ahead stays so
     until the server starts again.  (A server started with `"clock": "wall"` has a true monotonic clock; its wall clock
     may jump back too, and goes back to true time at the end.)
@@ -151,12 +151,12 @@ class FakeClock:
         self.write()
 
     def leap(self) -> None:
-        """A strobing clock comes up to where it would be, and stands still again."""
+        """A strobing clock comes up to where it would be, and stops again."""
         self.skew = Skew(time.time_ns(), max(self.base_lead, self.skew.lead_at(time.time_ns())), 0.0)
         self.write()
 
     def strobe_ms(self) -> float | None:
-        """How long the clock stands still before it leaps, if a strobe is in force."""
+        """How long the clock stops before it leaps, if a strobe is in force."""
         changes = self._rate_changes()
         return changes[-1]["period_ms"] if changes and changes[-1]["change"] == "strobe" else None
 

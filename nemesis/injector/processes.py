@@ -47,7 +47,7 @@ class ServerProcess:
         self._notify = notify
         self._process: subprocess.Popen[bytes] | None = None
         self.proc: linux.Identity | None = None
-        self.wanted = False
+        self.should_run = False
         self.down: set[str] = set()
         self.paused: set[str] = set()
         self.starts = 0
@@ -60,7 +60,7 @@ class ServerProcess:
 
     def start(self) -> Operation:
         """Raises Refused when the process does not come up."""
-        self.wanted = True
+        self.should_run = True
         if self.proc is not None:
             return {"pid": self.proc.pid, "already": True}
         if self.down:
@@ -136,7 +136,7 @@ class ServerProcess:
 
     def end(self, how: str) -> Operation:
         """Stop the server permanently.  This is not a fault."""
-        self.wanted = False
+        self.should_run = False
         return (yield from self.kill(how))
 
     def release(self) -> bool:
@@ -195,7 +195,7 @@ class ServerProcess:
     def status(self) -> dict[str, Any]:
         return {
             "pid": self.proc.pid if self.proc else None,
-            "wanted": self.wanted,
+            "wanted": self.should_run,
             "down": sorted(self.down),
             "paused": sorted(self.paused),
             "clock": dict(self.clock.faults) if self.clock else {},

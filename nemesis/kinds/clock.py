@@ -17,7 +17,7 @@ _PARAM_OF_CHANGE = {JUMP: "offset_ms", SKEW: "rate", STROBE: "period_ms", FREEZE
 class ServerClockFault(OnServers):
     name = "clock"
     doc = (
-        "The server's own clock, wall and monotonic, jumps ahead, runs at another rate, strobes (stands still and "
+        "The server's own clock, wall and monotonic, jumps ahead, runs at another rate, strobes (stops and "
         "leaps, in turn) or freezes; the host's clock is not touched."
     )
     needs = "faketime"
@@ -25,7 +25,7 @@ class ServerClockFault(OnServers):
         "change": Param("what happens to it", choices=(JUMP, SKEW, STROBE, FREEZE)),
         "offset_ms": Param("jump: how far ahead", 1, 86_400_000, optional=True),
         "rate": Param("skew: its seconds to a true second", 0.5, 10, optional=True),
-        "period_ms": Param("strobe: how long it stands still before it leaps", 10, 10_000, optional=True),
+        "period_ms": Param("strobe: how long it stops before it leaps", 10, 10_000, optional=True),
     }
     effect = "clock"
     deposing = (FaultTemplate(name, "leader", variant=FREEZE, rank=8),)
@@ -55,13 +55,13 @@ class ServerClockFault(OnServers):
         return {"runs_ordinarily": params["change"] == JUMP}
 
     def draw(self, rng: random.Random, variant: str) -> Params:
-        drawn: dict[str, Params] = {
+        by_variant: dict[str, Params] = {
             JUMP: {"change": JUMP, "offset_ms": log_uniform(rng, 500, 60_000)},
             SKEW: {"change": SKEW, "rate": rng.choice((0.5, 0.7, 0.9, 1.2, 2.0, 4.0))},
             STROBE: {"change": STROBE, "period_ms": log_uniform(rng, 50, 800)},
             FREEZE: {"change": FREEZE},
         }
-        return drawn.get(variant, {})
+        return by_variant.get(variant, {})
 
     def describe(self, begins: bool, hosts: list[str], value: Mapping[str, Any]) -> str:
         many = len(hosts) > 1

@@ -131,24 +131,24 @@ class SshConnection:
             channel.close()
         self.sessions.release()
 
-    def lost(self, what: str, command: str = "") -> ConnectionLost:
-        """The error for a connection that broke while `what` went on."""
+    def lost(self, activity: str, command: str = "") -> ConnectionLost:
+        """The error for a connection that broke while `activity` went on."""
         remedy = "Connect again; whether a command that was under way ran is unknown."
-        return ConnectionLost(self.name, f"the connection was lost; {what}", command=command, remedy=remedy)
+        return ConnectionLost(self.name, f"the connection was lost; {activity}", command=command, remedy=remedy)
 
-    def failed(self, what: str, error: BaseException | None, deadline: Deadline, command: str = "") -> HostError:
+    def failed(self, activity: str, error: BaseException | None, deadline: Deadline, command: str = "") -> HostError:
         """The error for an operation that did not end well: too late, or the connection broke, or something else."""
         reason = f": {error}" if error is not None and str(error) else ""
         if deadline.passed or isinstance(error, TimeoutError):
             return DeadlinePassed(
                 self.name,
-                f"no answer within {deadline.seconds:g} s; {what}",
+                f"no answer within {deadline.seconds:g} s; {activity}",
                 command=command,
                 remedy="The host is overloaded, stopped or cut off; connect again, or give it more time.",
             )
         if not self.alive:
-            return self.lost(f"{what}{reason}", command)
-        return HostError(self.name, f"{what}{reason}", command=command)
+            return self.lost(f"{activity}{reason}", command)
+        return HostError(self.name, f"{activity}{reason}", command=command)
 
 
 def end_proxy(proxy: subprocess.Popen[bytes]) -> None:

@@ -40,13 +40,13 @@ class Streams:
     def drain(self) -> tuple[bytes, bytes, bool]:
         """Everything that is there now, of both streams, and whether that was the end."""
         self._wake.reset()
-        ended = bool(self._channel.eof_received) or self._channel.closed
+        at_eof = bool(self._channel.eof_received) or self._channel.closed
         out, err = bytearray(), bytearray()
         while self._channel.recv_ready():
             out += self._channel.recv(CHUNK_BYTES)
         while self._channel.recv_stderr_ready():
             err += self._channel.recv_stderr(CHUNK_BYTES)
-        return bytes(out), bytes(err), ended
+        return bytes(out), bytes(err), at_eof
 
     def wait(self, seconds: float) -> None:
         self._wake.wait(seconds)
@@ -68,7 +68,7 @@ class RemoteProcess:
         self._lines: deque[bytes] = deque()
         self._partial = bytearray()
         self._stderr = bytearray()
-        self._ended = False
+        self._at_eof = False
         self._send_lock = threading.Lock()
         self._close_lock = threading.Lock()
         self._closed = False
@@ -132,7 +132,7 @@ class RemoteProcess:
         """
         deadline = Deadline(deadline_s)
         while not self._lines:
-            if self._ended:
+            if self._at_eof:
                 if self._partial and not self._marker:
                     self._lines.append(bytes(self._partial))
                     self._partial.clear()
@@ -140,7 +140,7 @@ class RemoteProcess:
                 if not self._closed and not self._connection.alive and self.status is None:
                     raise self._connection.lost("a line was waited for", self.command)
                 return None
-            out, err, self._ended = self._streams.drain()
+            out, err, self._at_eof = self._streams.drain()
             self._stderr = (self._stderr + err)[-_STDERR_TAIL_BYTES:]
             if out:
                 *lines, rest = (bytes(self._partial) + out if b"\n" in out else out).split(b"\n")
@@ -151,7 +151,7 @@ class RemoteProcess:
                     raise HostError(
                         self._connection.name, f"a line of more than {LINE_MAX_BYTES} bytes", command=self.command
                     )
-            elif not self._ended:
+            elif not self._at_eof:
                 if deadline.passed:
                     raise self._connection.failed("no line came", TimeoutError(), deadline, self.command)
                 self._streams.wait(deadline.remaining_s())

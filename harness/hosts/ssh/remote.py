@@ -276,15 +276,15 @@ class Remote:
         """Send the command its input, and read its standard output and error to their end."""
         out, err, sent = bytearray(), bytearray(), 0
         while True:
-            new_out, new_err, ended = streams.drain()
+            new_out, new_err, at_eof = streams.drain()
             out += new_out
             err += new_err
             if len(out) + len(err) > OUTPUT_MAX_BYTES:
                 problem = f"the command wrote more than {OUTPUT_MAX_BYTES} bytes"
                 raise HostError(self.name, problem, command=command, remedy="Write to a file there, and get that.")
-            if ended and not new_out and not new_err:
+            if at_eof and not new_out and not new_err:
                 return bytes(out), bytes(err)
-            if sent < len(stdin) and channel.send_ready() and not ended:
+            if sent < len(stdin) and channel.send_ready() and not at_eof:
                 sent += send_some(channel, stdin[sent : sent + CHUNK_BYTES])
             elif not new_out and not new_err:
                 if deadline.passed:

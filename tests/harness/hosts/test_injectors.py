@@ -216,7 +216,7 @@ def test_nothing_was_done_before_it_was_asked_for_or_after_its_answer_whatever_t
     pending = made.prepare({"do": "something"})
     pending.attempts, pending.sent_ns = 1, sent
     made._pending[pending.number] = pending
-    hear(made, id=pending.number, ok=True, heard=sent + 5 * MS, sent=sent + 5 * MS)
+    hear(made, id=pending.number, ok=True, received=sent + 5 * MS, sent=sent + 5 * MS)
     assert pending.answer is not None
     assert sent <= pending.answer.began_ns <= pending.answer.done_ns <= time.monotonic_ns()
 
