@@ -273,14 +273,14 @@ class Deployment:
         self._monitor.report(host, "stopped", {"how": "power"}, controller_ns=time.monotonic_ns())
 
     def _log_tails(self, host: str) -> str:
-        return reboots.ends_of(self._folders[host], self._lifecycle.logs(host))
+        return reboots.save_log_tails(self._folders[host], self._lifecycle.logs(host))
 
     def _reboot(self, host: str, log_tails: str) -> None:
         """The host has power again: wait for it to boot, and restart its injector and server.  Raises HostError."""
         path = self._log_path(host)
         offsets = {EVENTS: reboots.await_boot(self._cluster.remotes[host], self._folders[host], path, log_tails)}
         self._upload_files(host)
-        self._injectors.start_again(host, offsets)
+        self._injectors.restart(host, offsets)
         self._injectors[host].request("start", reboots.DEADLINE_S, server=self._server_spec(host), booted=True).expect()
 
     def _on_event(self, host: str, event: dict[str, Any]) -> None:

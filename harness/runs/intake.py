@@ -27,7 +27,7 @@ from onethrone.checker.parsing import parse_value
 from onethrone.checker.schema import InvalidValue, RunOp
 from onethrone.harness import HostError, describe_unexpected
 from onethrone.harness.hosts.host_clock import TimeUnknown
-from onethrone.harness.hosts.injector_client import STOOD_STILL, Injector, Line
+from onethrone.harness.hosts.injector_client import STALLED, Injector, Line
 from onethrone.harness.results.monitor import ClusterMonitor
 from onethrone.harness.results.recorder import LEVELS_MAX, nests_too_deep
 from onethrone.harness.systems.base import (
@@ -128,7 +128,7 @@ class Intake:
         """Returns why a part of the line could not be recorded; "" if all of it was."""
         try:
             ops = [self._to_op(host, report) for report in self.parsers[host].parse(line)]
-            shift_ns = self._injectors[host].boots.shift_ns
+            shift_ns = self._injectors[host].boot_clock.shift_ns
         except Exception as error:  # noqa: BLE001 - a plug-in's parser: whatever it raises, it did not understand
             system = self._run.ensemble[host].system or self._run.system
             return f"the parser of {system}'s log failed: {describe_unexpected(error)}"
@@ -173,7 +173,7 @@ class Intake:
         name = event["event"]
         if name in _EVENT_ERRORS and (name != "healed" or event.get("why") == "lease"):
             self.fail(host, _EVENT_ERRORS[name].format(**event))
-        if name == STOOD_STILL:
+        if name == STALLED:
             self._record_stall(host, event["since"], event["until"], event["lost_ns"])
         elif name == "lost":
             self._monitor.mark_lost(host)
