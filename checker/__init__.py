@@ -1,15 +1,35 @@
 """Decides from a history, and from nothing else, whether the promises held.
 
-history       the file: one op a line, its writer, its reader, and its two orders
-vocabulary    the values of ops, as types; effects: what faults do, and what that means; quorums
-conversion    gives ops such values, or refuses them; decoding: a faster way for most lines
-conditions    which faults are in force, and which servers run: the same for all groups
-electorate    which majority has to have a leader under these conditions
-servers       what they last reported: who leads, and who follows whom; spells: when they may have done so
-availability  all of that together: the world of one group at an instant
-judging       the promises of one group, each fed what concerns it; groups: the results of many as those of one run
-promises      one module each; names: their order, and the names of earlier versions
-routing       hands each op to the promises that need it
-vacuity       what makes a verdict unknown
-verdict       all promises over one history; summary: the same in sentences
+Start at `verdict.check`.  docs/history.md specifies the format and every rule.
+
+Reading a history
+    history          the file: ops, writer, reader, and sorting by time
+    schema           the values of ops, as types
+    parsing          validates values and converts them to those types
+    fast_decoder     a faster path for the most common lines
+
+Tracking the cluster
+    effects          what faults do to hosts and links, as bit sets
+    quorums          majority and hierarchical quorums
+    fault_state      which faults are active, and which servers run
+    majority         which voters form the healthy majority that must have a leader
+    intervals        when each server may have led or followed, given clock errors
+    cluster_state    all of that, and the servers' last reports, for one group at one instant
+
+Checking the promises
+    catalog          the names of the promises, and the codes of violations
+    promises         one module each
+    dispatch         feeds each op to the promises that need it
+    excuses          CPU starvation, and how it stops the clock of a time bound
+    time_account     whether verified faults explain the time without a leader
+    cross_check      checks suspected liveness violations against status requests and writes
+
+Building the verdict
+    results          violations, reasons and the result of a promise
+    inconclusive     what makes a verdict unknown, and which violations are withdrawn
+    group_results    merges the results of groups that each elect a leader
+    reported_errors  errors that the servers logged themselves
+    tcp_backoff      notes on connections that were slow to recover from a partition
+    summary          the verdict in sentences, with `plural` for counts
+    verdict          `check` and `Verdict`
 """

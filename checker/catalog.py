@@ -1,12 +1,6 @@
-"""The names of the promises: safety first, then liveness, then what is only reported.
+"""The names of the promises and the codes of their violations (docs/history.md, "What must hold").
 
-Results and summaries keep this order.  A promise that was renamed or split keeps its old name in `RENAMED`: histories,
-case files, emitted tests and command lines of earlier versions go on to use it, and `current` says what it means now.
-
-    >>> current(["best-history", "evidence"])
-    ('leader-history', 'durability', 'evidence')
-    >>> "best-history" in PromiseNames(["durability"])
-    True
+Results and summaries list safety first, then liveness, then what is only measured.
 """
 
 from __future__ import annotations
@@ -15,15 +9,16 @@ from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 SAFETY = ("unique-leader", "epochs", "votes", "stored", "leader-history", "durability", "evidence")
-"""Broken by what was reported: nothing that comes later can mend it."""
+"""Promises that a report can break.  Nothing that happens later repairs them."""
 
 LIVENESS = ("convergence", "stepping-down")
-"""Broken by what did not happen within a bound."""
+"""Promises that break when something does not happen within a bound."""
 
 MEASURED_ONLY = ("partial-connectivity",)
 """Measured and never judged."""
 
 PROMISE_NAMES = SAFETY + LIVENESS + MEASURED_ONLY
+"""All promises, in the order of the results."""
 
 Severity = Literal["critical", "high", "medium"]
 """Critical: wrong data, or two leaders.  High: a broken rule that makes those possible.  Medium: a missed bound."""
@@ -58,26 +53,23 @@ CODES = {
 """The stable code of each type of violation.  Programs group and compare failures by it, never by a message."""
 
 RENAMED = {"best-history": ("leader-history", "durability")}
-"""A name of an earlier version -> the promises that it stands for."""
+"""Names in the histories and run folders of version 0.1, and the promises that each stands for."""
 
 
 def current_names(names: Iterable[str]) -> tuple[str, ...]:
-    """The same promises by their names of today, each once; an unknown name stays as it is."""
+    """Translates promise names from an older file.  Duplicates are dropped, and unknown names are kept.
+
+    >>> current_names(["best-history", "evidence"])
+    ('leader-history', 'durability', 'evidence')
+    """
     return tuple(dict.fromkeys(new for name in names for new in RENAMED.get(name, (name,))))
 
 
 def rank(name: str) -> int:
-    """0 of a promise about safety, 1 of one about liveness, 2 of any other: in this order people are shown them."""
+    """Returns a sort key for a promise name: 0 for safety, 1 for liveness, 2 for any other."""
     return 0 if name in SAFETY else 1 if name in LIVENESS else 2
 
 
 def legacy_name(name: str) -> str:
-    """The oldest name that stands for this promise: of use where a key of an earlier version has to stay the same."""
+    """Returns the promise's name in version 0.1, for keys that must match those in older campaign folders."""
     return next((old for old, new in RENAMED.items() if name in new), name)
-
-
-class PromiseNames(list[str]):
-    """Names of today.  An old name is `in` them if any promise that it stands for is."""
-
-    def __contains__(self, name: object) -> bool:
-        return any(list.__contains__(self, new) for new in RENAMED.get(str(name), (name,)))

@@ -1,19 +1,18 @@
-"""The world of one group at an instant, as the history knows it: who is fit, who leads, and who has to have a leader.
+"""The state of one group at one instant: who is healthy, who leads, and which majority must have a leader.
 
-The model.  The world is made of the run's conditions (`checker.fault_state`), which all groups share, and of the states
-that the group's servers reported last (`checker.servers`).
+The model (docs/history.md, "The cluster state").  The state combines the run's faults (`checker.fault_state`), which
+all groups share, with what the group's servers reported last.
 
-A server is *fit* while it runs, its state is known, and no possible effect on it says otherwise.  A server *boots* from
-its start to its first report, and counts as down meanwhile: the others must converge without it.
+A server is *healthy* while it runs, its state is known, and no fault may impair it.  A server *boots* from its start to
+its first report.  Meanwhile it counts as down, so the others must converge without it.
 
-What a report does not say equals nothing and differs from nothing: a follower whose leader or epoch is unknown follows
-whoever leads, as far as anybody knows.
+An unreported field matches anything: a follower that names no leader or epoch is taken to follow whoever leads.
 
-The time of a host's report has an error bound.  `settled` is the latest instant at which all that matters has surely
-happened: a window that opens now opens then, and a window that an op closes was over at `op.earliest`.  A state is
-*possibly current* from the earliest time of its report to the latest time of what ended it (`checker.intervals`).
+The time of a host's report has an error bound.  So a window opens at `settled`, when everything that caused it has
+surely happened, and closes at the `earliest` time of the op that ends it.  A state is *possibly current* from the
+earliest time of its report to the latest time of the op that ended it (`checker.intervals`).
 
-Example: a partition cuts n1 off; n2 and n3 have to have a leader from the moment when it is surely there:
+Example: a partition cuts n1 off.  n2 and n3 must have a leader from the moment when it is surely active:
 
     {"process":"nemesis","type":"invoke","f":"partition","value":{"fault":"f1","step":"start",
      "effects":[{"drops":{"n1":["n2","n3"],"n2":["n1"],"n3":["n1"]}}]}}      majority is None: n1 may be cut, or not
@@ -25,311 +24,412 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Any
 
-from onethrone.checker.effects import Atom
-from onethrone.checker.fault_state import Conditions
+from onethrone.checker.effects import Effect
+from onethrone.checker.fault_state import FaultState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.intervals import Spells
-from onethrone.checker.majority import Electorate
-from onethrone.checker.schema import OnDisk, RunOp, State
-from onethrone.checker.servers import FOR_EVER, Servers, Serves, may_follow
+from onethrone.checker.intervals import FOREVER, LeaderRef, RoleIntervals, may_follow
+from onethrone.checker.majority import VoterSet
+from onethrone.checker.schema import RunOp, State, Stored
 
 
-class _HeardUntil:
+class ServerStates:
+    """The last reports of a group's servers: who leads, and who follows whom."""
+
+    def __init__(
+        self,
+        run: RunOp,
+        running: dict[str, bool | None],
+        states: dict[str, State | None],
+        leader_refs: dict[str, LeaderRef | None],
+        state_ops: dict[str, int],
+    ) -> None:
+        self.run = run
+        self.running = running
+        """Whether each server runs; None if nothing is known of it yet."""
+        self.states = states
+        """The last state of each server; None if it does not run, or its state is unknown."""
+        self.leader_refs = leader_refs
+        """Whom each server follows, or itself if it leads; None if it does neither, or is not yet in broadcast."""
+        self.state_ops = state_ops
+        """The index of the op that reported each state."""
+        self.leaders_revision = 0
+        """Increases when `leader_refs` or `leading` changes."""
+        self.leading: list[str] = []
+        """The hosts that last reported being an established leader.  The list is replaced, never modified."""
+        self._find_leading()
+
+    def _find_leading(self) -> None:
+        self.leading = [host for host, state in self.states.items() if state is not None and state.established]
+
+    def follows(self, host: str, leader: str) -> bool:
+        """Whether `host` is `leader`, or follows it in its epoch and in broadcast, as far as is known."""
+        lead, leader_ref = self.leader_refs[leader], self.leader_refs[host]
+        return lead is not None and leader_ref is not None and may_follow(leader_ref, lead)
+
+    def snapshot(self) -> ServerStates:
+        """Returns a copy, for a message that may have to be written later."""
+        return ServerStates(
+            self.run, self.running.copy(), self.states.copy(), self.leader_refs.copy(), self.state_ops.copy()
+        )
+
+    def leader_of(self, host: str) -> str | None:
+        """Returns the host that `host` names as its leader, if any."""
+        state = self.states[host]
+        return None if state is None or state.leader is None else self.run.host(state.leader)
+
+    def describe(self, hosts: Iterable[str]) -> str:
+        """Describes servers for a message, grouped by state: "n1, n2 are LOOKING; n3 is down"."""
+        by_state: dict[str, list[str]] = {}
+        for host in hosts:
+            by_state.setdefault(self._describe_state(host), []).append(host)
+        return "; ".join(f"{', '.join(h)} {'is' if len(h) == 1 else 'are'} {state}" for state, h in by_state.items())
+
+    def _describe_state(self, host: str) -> str:
+        state = self.states[host]
+        if self.running[host] is False:
+            return "down"
+        if state is None:
+            return "in an unknown state"
+        text = str(state.role)
+        if state.role in ("FOLLOWING", "OBSERVING") and state.leader is not None:
+            text += f" {self.run.host(state.leader)}"
+        if state.epoch is not None:
+            text += f" in epoch {state.epoch}"
+        return text + (f" ({state.phase})" if state.phase and state.phase not in ("broadcast", "election") else "")
+
+
+class _ReportTimes:
     """The times, in ns, that the reports of one host have reached."""
 
     def __init__(self) -> None:
-        self.settled = -FOR_EVER
+        self.settled = -FOREVER
         """The greatest latest time of its reports."""
-        self.not_before = -FOR_EVER
+        self.not_before = -FOREVER
         """The greatest earliest time of its states."""
-        self.last_state = -FOR_EVER
+        self.last_state = -FOREVER
         """The latest time of its last state, unless a start or a stop has followed that."""
 
 
-class ClusterState(Servers):
-    """Feed it every op of controller, nemesis and servers, in order and with typed values, before the checkers."""
+class ClusterState(ServerStates):
+    """The state of one group after the ops so far.  `feed` it each op before any promise sees that op.
 
-    def __init__(self, run: RunOp, knowledge_ends: int = FOR_EVER, created: int | None = None) -> None:
-        """`created`: for one of a run's many groups, the run time, in ns, at which it was made."""
+    Sets of hosts are bit sets, as in `checker.effects`, unless their type says otherwise.
+
+    Args:
+        run: The run, or one of its groups (`RunOp.for_group`).
+        horizon: The time after which missing reports prove nothing, in nanoseconds of the run.
+        created: For one of many groups, when it was created, in nanoseconds of the run.
+    """
+
+    def __init__(self, run: RunOp, horizon: int = FOREVER, created: int | None = None) -> None:
         hosts = run.ensemble
-        self.fault_state = Conditions(run)
+        self.fault_state = FaultState(run)
         super().__init__(run, self.fault_state.running, dict.fromkeys(hosts), dict.fromkeys(hosts), {})
-        self.knowledge_ends = knowledge_ends
-        """Run time, in ns, after which silence proves nothing (the end of a history that was cut)."""
+        self.horizon = horizon
+        """The time, in ns, after which missing reports prove nothing (`inconclusive.find_horizon`)."""
         self.lines_missing = 0
         """Lines that are missing from the history, once it was read to its end."""
         self.now = 0
         """The greatest `time`, in ns, of the ops so far."""
-        self.electorate = Electorate(run)
-        self.quorums = self.electorate.quorums
+        self.voter_set = VoterSet(run)
+        self.quorums = self.voter_set.quorums
         self.voters = run.voters
         self.effects = run.effects
-        self.spells = Spells(hosts)
+        self.intervals = RoleIntervals(hosts)
         self.majority: frozenset[str] | None = None
-        """The majority that has to have a leader now."""
+        """The healthy majority, which must have a leader; None if there is none."""
         self.followers: dict[str, int] = {}
-        """For each server that leads: itself, and those that follow it.  A set of hosts is an `int` (`Conditions`)."""
-        self.created = -FOR_EVER if created is None else created
-        self.servers = self.effects.downs if created is None else self.electorate.voters
+        """For each server that leads, the set of itself and its followers."""
+        self.created = -FOREVER if created is None else created
+        self.servers = self.effects.downs if created is None else self.voter_set.voters
         """The hosts that take part in the group."""
-        self.known = 0
+        self.with_state = 0
         """The hosts whose servers run in a known state."""
-        self.situation = self.electorate.situation(self.fault_state, 0, 0, self.effects.downs, 0)
+        self.health = self.voter_set.health(self.fault_state, 0, 0, self.effects.downs, 0)
         self.joined: Op | None = None
         """The last `state` of a server that had no known state before it."""
         self.error_ns = 0
         """The greatest `time_error` so far."""
         self.revision = 0
-        """Rises when anything but a state changes: who runs, and what is in force."""
-        self.look_after = -FOR_EVER
-        """Promises about time are fed the first op after this time, in ns, whatever it says."""
-        self.picture_due = FOR_EVER
-        """The first op after this time, in ns, leaves a copy of the world before it in `before`."""
-        self.before: tuple[Servers, list[dict[str, Any]]] | None = None
-        """The servers and the faults in force when the picture was due."""
-        self._once_fit = self._joins = 0
-        self._unheard = self.effects.downs
+        """Increases when the active faults or the running servers change."""
+        self.next_review = -FOREVER
+        """Liveness promises are fed the first op after this time, in ns, even if it changes nothing."""
+        self.snapshot_due = FOREVER
+        """The first op after this time, in ns, saves the state that precedes it in `due_snapshot`."""
+        self.due_snapshot: tuple[ServerStates, list[dict[str, Any]]] | None = None
+        """The servers and the active faults at `snapshot_due`."""
+        self._once_healthy = self._joins = 0
+        self._unseen = self.effects.downs
         self._reports_followers = "convergence" not in run.unjudged
-        self._heard: dict[Process, _HeardUntil] = {host: _HeardUntil() for host in hosts}
-        self._in_words: tuple[int, frozenset[Atom]] = (0, frozenset())
+        self._report_times: dict[Process, _ReportTimes] = {host: _ReportTimes() for host in hosts}
+        self._possible_tuples: tuple[int, frozenset[Effect]] = (0, frozenset())
 
-    def share(self, fault_state: Conditions) -> None:
-        """From now on the caller feeds these conditions, and calls `take_picture` before and `follow` after that."""
+    def share_fault_state(self, fault_state: FaultState) -> None:
+        """Switches to a `FaultState` that the caller feeds, between its calls of `take_snapshot` and `advance`."""
         self.fault_state, self.running = fault_state, fault_state.running
 
-    # ---- what happens ----
+    # ---- updates ----
 
     def feed(self, op: Op) -> None:
+        """Applies the next op: a parsed op of the controller, the nemesis or a server, in sorted order."""
         if type(op.value) is State:
             self.feed_state(op, op.value)
         else:
-            self.take_picture(op)
-            self.follow(op, type(op.value) is not OnDisk and self.fault_state.feed(op))
+            self.take_snapshot(op)
+            self.advance(op, type(op.value) is not Stored and self.fault_state.feed(op))
 
-    def take_picture(self, op: Op) -> None:
-        """Leaves a picture in `before`, if one is due before this op."""
-        if op.time >= self.picture_due:
-            self.before = (self.picture(), self.faults_now())
-            self.picture_due = FOR_EVER
+    def take_snapshot(self, op: Op) -> None:
+        """Sets `due_snapshot`, if a snapshot is due before this op."""
+        if op.time >= self.snapshot_due:
+            self.due_snapshot = (self.snapshot(), self.active_faults())
+            self.snapshot_due = FOREVER
 
-    def follow(self, op: Op, changed: bool) -> None:
-        """Takes an op that is not a `state`.  `changed`: it changed the conditions."""
+    def advance(self, op: Op, changed: bool) -> None:
+        """Applies an op that is not a `state`.  `changed` is what `FaultState.feed` returned for it."""
         time = op.time
         if time > self.now:  # noqa: PLR1730 - twice as fast as max
             self.now = time
-        heard = self._heard.get(op.process)
-        if heard is not None:
+        times = self._report_times.get(op.process)
+        if times is not None:
             error = op.time_error or 0
-            if time + error > heard.settled:  # noqa: PLR1730
-                heard.settled = time + error
+            if time + error > times.settled:  # noqa: PLR1730
+                times.settled = time + error
             if error > self.error_ns:  # noqa: PLR1730
                 self.error_ns = error
             if op.f in ("started", "stopped"):
-                heard.last_state = -FOR_EVER
+                times.last_state = -FOREVER
         if changed:
-            self._unheard &= self.fault_state.unheard
-            if lost := self.known & self.fault_state.stateless:
-                self.known ^= lost
-                for host in self.effects.hosts_down(lost):
+            self._unseen &= self.fault_state.unseen
+            if erased := self.with_state & self.fault_state.state_lost:
+                self.with_state ^= erased
+                for host in self.effects.hosts_in(erased):
                     self.states[host] = None
-                    self._serve(op, host, None, False, False)
-            self._look()
+                    self._set_role(op, host, None, False, False)
+            self._update_health()
 
     def feed_state(self, op: Op, state: State) -> bool:
-        """The same as `feed` for a `state`.  Returns whether a promise about time may learn anything from it."""
+        """Applies a `state` op with this value.  Returns whether the liveness promises need to see it."""
         time, error = op.time, op.time_error or 0
         host: Any = op.process
-        news = time - error < self.now or time > self.look_after
-        if time >= self.picture_due:
-            self.take_picture(op)
-            news = True
+        relevant = time - error < self.now or time > self.next_review
+        if time >= self.snapshot_due:
+            self.take_snapshot(op)
+            relevant = True
         if time > self.now:  # noqa: PLR1730 - twice as fast as max
             self.now = time
-        heard = self._heard[host]
-        heard.last_state = time + error
-        if time + error > heard.settled:  # noqa: PLR1730
-            heard.settled = time + error
-        if time - error > heard.not_before:  # noqa: PLR1730
-            heard.not_before = time - error
+        times = self._report_times[host]
+        times.last_state = time + error
+        if time + error > times.settled:  # noqa: PLR1730
+            times.settled = time + error
+        if time - error > times.not_before:  # noqa: PLR1730
+            times.not_before = time - error
         if error > self.error_ns:  # noqa: PLR1730
             self.error_ns = error
         if self.states[host] is None:
-            self.joined = op
-            self._joins += 1
-            if self.running[host] is False:
-                self._look()
+            if not self._join(op, host):
                 return True
-            self.running[host] = news = True
-            self.known |= self.effects.down[host]
-            self._unheard &= ~self.known
-            self._look()
+            relevant = True
         self.states[host] = state
         self.state_ops[host] = op.index
+        return self._apply_role(op, host, state, relevant)
+
+    def _apply_role(self, op: Op, host: str, state: State, relevant: bool) -> bool:
         role, phase = state.role, state.phase
         in_broadcast = phase is None or phase == "broadcast"
         if role == "LEADING":
-            leads = in_broadcast and state.established is not False  # as far as anybody knows
-            serves = (self.run.sid(host), state.epoch) if leads else None
-            return self._serve(op, host, serves, True, state.established is True) or news
+            leads = in_broadcast and state.established is not False  # unreported counts as established
+            leader_ref = (self.run.sid(host), state.epoch) if leads else None
+            return self._set_role(op, host, leader_ref, True, state.established is True) or relevant
         if in_broadcast and role == "FOLLOWING":
-            return self._serve(op, host, (state.leader, state.epoch), False, False) or news
-        if self.serves[host] is not None or host in self.leading:
-            return self._serve(op, host, None, False, False)
-        return news
+            return self._set_role(op, host, (state.leader, state.epoch), False, False) or relevant
+        if self.leader_refs[host] is not None or host in self.leading:
+            return self._set_role(op, host, None, False, False)
+        return relevant
 
-    def _serve(self, op: Op, host: str, serves: Serves | None, leads: bool, established: bool) -> bool:
-        """Returns whether that is new."""
-        new = serves is not self.serves[host] and self.spells.feed(op, self.now, host, serves, leads)
-        self.serves[host] = serves
-        if new and (leads or self.followers):
-            self._regroup(host, serves, leads)
+    def _join(self, op: Op, host: str) -> bool:
+        """Handles a report of a server without a known state.  Returns False if the server is known to be down."""
+        self.joined = op
+        self._joins += 1
+        runs = self.running[host] is not False
+        if runs:
+            self.running[host] = True
+            self.with_state |= self.effects.down[host]
+            self._unseen &= ~self.with_state
+        self._update_health()
+        return runs
+
+    def _set_role(self, op: Op, host: str, leader_ref: LeaderRef | None, leads: bool, established: bool) -> bool:
+        """Returns whether that is a change."""
+        changed = leader_ref is not self.leader_refs[host] and self.intervals.feed(
+            op, self.now, host, leader_ref, leads
+        )
+        self.leader_refs[host] = leader_ref
+        if changed and (leads or self.followers):
+            self._regroup(host, leader_ref, leads)
         if established is not (host in self.leading):
-            self.find_leading()
-            new = True
-        self.leaders_revision += new
-        return new
+            self._find_leading()
+            changed = True
+        self.leaders_revision += changed
+        return changed
 
-    def _regroup(self, host: str, serves: Serves | None, leads: bool) -> None:
-        """Brings `followers` up to date with what `host` serves now."""
+    def _regroup(self, host: str, leader_ref: LeaderRef | None, leads: bool) -> None:
+        """Updates `followers` with the new role of `host`."""
         followers, down = self.followers, self.effects.down
         followers.pop(host, None)
         for leader in followers:
-            lead = self.serves[leader]
-            follows = serves is not None and lead is not None and may_follow(serves, lead)
+            lead = self.leader_refs[leader]
+            follows = leader_ref is not None and lead is not None and may_follow(leader_ref, lead)
             followers[leader] = followers[leader] | down[host] if follows else followers[leader] & ~down[host]
-        if leads and serves is not None:
+        if leads and leader_ref is not None:
             followers[host] = sum(
-                [down[h] for h, own in self.serves.items() if own is not None and may_follow(own, serves)]
+                [down[h] for h, own in self.leader_refs.items() if own is not None and may_follow(own, leader_ref)]
             )
 
-    def _look(self) -> None:
+    def _update_health(self) -> None:
         self.revision += 1
-        silent = self.servers & ~(self.known | self.fault_state.sure)
-        self.situation = situation = self.electorate.situation(
-            self.fault_state, self.known, self.situation.crashed, self._unheard, silent and self._may_be_back(silent)
+        silent = self.servers & ~(self.with_state | self.fault_state.sure)
+        self.health = health = self.voter_set.health(
+            self.fault_state,
+            self.with_state,
+            self.health.crashed,
+            self._unseen,
+            silent and self._maybe_restarted(silent),
         )
-        self._once_fit |= situation.fit & ~self.fault_state.starvation.now
-        self.majority = situation.majority
+        self._once_healthy |= health.healthy & ~self.fault_state.starvation.now
+        self.majority = health.majority
 
-    def _may_be_back(self, hosts: int) -> int:
+    def _maybe_restarted(self, hosts: int) -> int:
         """A clock error can sort the reports of a restarted server ahead of its kill, which then erases its state."""
-        back = 0
-        for host in self.effects.hosts_down(hosts):
-            if self._heard[host].last_state >= self.fault_state.released_at.get(host, FOR_EVER):
-                back |= self.effects.down[host]
-        return back
+        maybe_restarted = 0
+        for host in self.effects.hosts_in(hosts):
+            if self._report_times[host].last_state >= self.fault_state.released_at.get(host, FOREVER):
+                maybe_restarted |= self.effects.down[host]
+        return maybe_restarted
 
-    # ---- what is ----
-
-    @property
-    def possible(self) -> frozenset[Atom]:
-        """The effects that may be in force."""
-        if self._in_words[0] != self.fault_state.possible:
-            self._in_words = (self.fault_state.possible, self.effects.atoms(self.fault_state.possible))
-        return self._in_words[1]
+    # ---- queries ----
 
     @property
-    def sure(self) -> frozenset[Atom]:
-        """The effects that are surely in force."""
-        return self.effects.atoms(self.fault_state.sure)
+    def possible(self) -> frozenset[Effect]:
+        """The effects that may be active."""
+        if self._possible_tuples[0] != self.fault_state.possible:
+            self._possible_tuples = (self.fault_state.possible, self.effects.to_tuples(self.fault_state.possible))
+        return self._possible_tuples[1]
+
+    @property
+    def sure(self) -> frozenset[Effect]:
+        """The effects that are surely active."""
+        return self.effects.to_tuples(self.fault_state.sure)
 
     @property
     def events(self) -> int:
-        """Rises with each op that may end a span, except the nemesis's `invoke` and `fail`."""
+        """Increases with each op that may end a span, except the nemesis's `invoke` and `fail`."""
         return self.fault_state.events + self._joins
 
     @property
     def end(self) -> int:
-        """The run time, in ns, up to which what no op has ended is known to last."""
-        reported = max(heard.not_before for heard in self._heard.values())
+        """The time, in ns, until which a span that is still open is known to have lasted."""
+        reported = max(times.not_before for times in self._report_times.values())
         return min(self.now, max(self.fault_state.ended, self.fault_state.last_step, reported))
 
     def earliest(self, op: Op) -> int:
-        """The run time, in ns, before which a report did not happen: it came after its server's earlier states."""
-        heard = self._heard.get(op.process)
-        return op.earliest if heard is None else max(op.earliest, heard.not_before)
+        """Returns the earliest time of a report, in ns, given that it followed its server's earlier states."""
+        times = self._report_times.get(op.process)
+        return op.earliest if times is None else max(op.earliest, times.not_before)
 
-    def fit(self, host: str) -> bool:
-        """Whether it surely runs in a known state, and suffers nothing that keeps it from work."""
-        return self.situation.fit & self.effects.down[host] != 0
+    def healthy(self, host: str) -> bool:
+        """Whether the server surely runs in a known state, and no fault may impair it."""
+        return self.health.healthy & self.effects.down[host] != 0
 
     def settled(self, op: Op, hosts: Iterable[str]) -> int:
-        """The run time, in ns, by which all this has surely happened: `op`, what the nemesis did, what these hosts
-        reported, and the stop of each other voter that is down by its own word alone."""
+        """Returns the time at which a span that `op` opens has surely begun (docs/history.md, "Clock errors").
+
+        Args:
+            op: The op that opens the span.
+            hosts: The hosts whose reports the span depends on.
+
+        Returns:
+            The time, in nanoseconds of the run, by which all of these had happened: `op`, every step of the nemesis so
+            far, every report of `hosts`, and the stop of each voter that is known to be down only from its own report.
+        """
         fault_state = self.fault_state
         time = max(op.latest, fault_state.last_step)
         for host in hosts:
-            time = max(time, self._heard[host].settled)
-        return time if fault_state.last_stop <= time else max(time, fault_state.stopped_by(self.electorate.voters))
+            time = max(time, self._report_times[host].settled)
+        return time if fault_state.last_stop <= time else max(time, fault_state.stopped_by(self.voter_set.voters))
 
-    def overtakes_a_stop(self, op: Op, since: int) -> bool:
-        """Whether `op` may have given something back before the stop of a voter that is sorted ahead of it.  What seems
-        to last from `since` on, in ns, may then have had a break between the two."""
+    def may_precede_a_stop(self, op: Op, since: int) -> bool:
+        """Whether `op` may have restored a server or link before a voter's stop that is sorted ahead of it.
+
+        A span that seems to have lasted from `since`, in ns, may then have had a break between the two
+        (docs/history.md, "When the order is in doubt").
+        """
         fault_state = self.fault_state
         if fault_state.last_stop <= since or fault_state.last_stop <= op.earliest:
             return False
-        gives_back = op.value.step in ("change", "stop") if op.process == "nemesis" else self.interrupts(op, ())
-        return gives_back and fault_state.stopped_by(self.electorate.voters & fault_state.gone) > max(
+        restores = op.value.step in ("change", "stop") if op.process == "nemesis" else self.interrupts(op, ())
+        return restores and fault_state.stopped_by(self.voter_set.voters & fault_state.offline) > max(
             since, op.earliest
         )
 
     def interrupts(self, op: Op, hosts: Collection[str]) -> bool:
-        """Whether this is a report that may end the situation of these hosts: who is fit, and who can talk to them."""
+        """Whether `op` is a report that may end a span of `hosts`, by changing who is healthy or can reach them."""
         if op.f == "stopped":
             return op.process in hosts
-        gives_back = op is self.joined or op.f in ("started", "healed")
-        return gives_back and (op.process in hosts or op.process in self.voters)
+        restores = op is self.joined or op.f in ("started", "healed")
+        return restores and (op.process in hosts or op.process in self.voters)
 
     def may_have_quorum(self, host: str, others: int = -1) -> bool:
-        """Whether `host` holds a quorum with those of the other voters that may still be talking with it."""
-        situation, fault_state = self.situation, self.fault_state
-        silent = situation.gone
+        """Whether `host` forms a quorum with the voters in `others` (default: all) that may still reach it."""
+        health, fault_state = self.health, self.fault_state
+        silent = health.offline
         if not self._reports_followers or self.run.complete_reports is False:  # a follower may then work unreported
-            silent &= fault_state.gone
+            silent &= fault_state.offline
         key = (host, silent | ~others)
-        quorate = situation.quorate.get(key)
+        quorate = health.quorate.get(key)
         if quorate is None:
-            quorate = situation.quorate[key] = self.electorate.may_have_quorum(fault_state.sure, key[1], host)
+            quorate = health.quorate[key] = self.voter_set.may_have_quorum(fault_state.sure, key[1], host)
         return quorate
 
     def converged(self, without: int = 0) -> bool:
         """Whether there is a healthy majority, one of its members leads, and all others follow it.
 
-        `without`: members that need not follow, and may not lead.
+        Args:
+            without: Members that need not follow, and must not be the leader.
         """
-        members = self.situation.members & ~without
+        members = self.health.members & ~without
         for leader, followers in self.followers.items():
             if members & self.effects.down[leader] and not members & ~followers:
                 return True
         return False
 
     def has_leader(self) -> bool:
-        """Whether a server leads, and a quorum follows it that no fault has surely paused or cut from it.
+        """Whether a server leads a quorum of followers that no fault has surely paused or cut from it.
 
-        Where `convergence` is not judged, the system may not report followers.  There every voter that runs counts.
+        If `convergence` is not judged, the system may not report followers, so every running voter counts as one.
         """
         for leader, followers in self.followers.items():
-            runs = not self.fault_state.gone & self.effects.down[leader]
+            runs = not self.fault_state.offline & self.effects.down[leader]
             if runs and self.may_have_quorum(leader, followers if self._reports_followers else -1):
                 return True
         return False
 
-    def doubt(self) -> str:
-        """Why there is no healthy majority although verified faults leave one, in words."""
-        silent = self.effects.hosts_down((self._unheard | self.situation.back) & self.electorate.voters)
+    def describe_doubt(self) -> str:
+        """Explains why there is no healthy majority, although the verified faults would leave one."""
+        silent = self.effects.hosts_in((self._unseen | self.health.maybe_restarted) & self.voter_set.voters)
         if silent and self.fault_state.possible == self.fault_state.verified:
             return f"nothing was known of {', '.join(silent)}"
         return f"nobody verified whether a fault was in force ({', '.join(self.fault_state.unverified())})"
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
+        """Returns the server ids of these hosts."""
         ensemble = self.run.ensemble
         return [ensemble[host].sid for host in hosts]
 
-    def never_got_the_processor(self) -> bool:
-        """Whether each voter's host was starved, and no voter ever was fit while its host was not."""
+    def was_always_starved(self) -> bool:
+        """Whether every voter's host was starved, and no voter was ever healthy on a host that was not."""
         starved = self.fault_state.starvation.periods
-        return all(host in starved for host in self.voters) and not self._once_fit & self.electorate.voters
+        return all(host in starved for host in self.voters) and not self._once_healthy & self.voter_set.voters
 
-    def faults_now(self) -> list[dict[str, Any]]:
-        """The faults that may be in force, for a violation."""
-        return self.fault_state.faults_now()
+    def active_faults(self) -> list[dict[str, Any]]:
+        """Returns the faults that may be active, in the form of `Violation.faults`."""
+        return self.fault_state.active_faults()

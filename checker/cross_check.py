@@ -1,35 +1,92 @@
-"""Second witnesses: silence is not evidence where a system's reports may be incomplete.
+"""Cross-checks suspected liveness violations, for systems whose reports may be incomplete.
 
-The model.  `convergence` and `stepping-down` accuse a server of what it did *not* report.  A log can drop a line, and a
-pattern can miss one.  So in a run with `complete_reports: false`, each suspect is checked against two witnesses: the
-answers to `status` requests, and the writes that clients had acknowledged.
+The model (docs/history.md, "Cross-checking reports").  `convergence` and `stepping-down` accuse a server of what it did
+*not* report.  But a log can drop a line, and a pattern can miss one.  So in a run with `complete_reports: false`, each
+suspected violation is checked against two kinds of *witness*: replies to `status` requests, and acknowledged writes.
 
-A witness that contradicts the reports takes its time out of the suspect.  What lies before and after is still judged:
+The time of a witness that contradicts the reports is not counted.  The time before and after it is still judged:
 
     reports    n1 has no leader ------------------------------------------|
     write via n1                     |--ok--|
     judged     |<------------------->|      |<--------------------------->|
 
-Witnesses are looked for in a second reading of the history, and only if there is a suspect.
+This takes a second pass over the history, so it is done only if there is a suspected violation.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.excuses import Excuse, Wait, waits
 from onethrone.checker.history import Op, Process
-from onethrone.checker.time_account import Suspect
+from onethrone.checker.results import Reason, seconds
 
 
-def consult(
-    ops: Iterable[Op], suspects: Mapping[str | None, Sequence[tuple[Suspect, int]]], written: str | None
-) -> None:
-    """Marks the times of the suspects that a witness contradicts.
+class SuspectedViolation:
+    """A time in which `hosts` surely had to elect a leader or step down, and did not report doing so.
 
     Args:
-        ops: the whole history, in the order of the file.  It has passed the checkers.
-        suspects: by group, each with the bound of its promise in nanoseconds.
-        written: the group that clients write to.
+        hosts: The members of a majority, or a leader.
+        since: The start, in nanoseconds of the run.
+        until: The end.
+        failed_steps: The times within it in which a step of the nemesis was under way that then failed.
+    """
+
+    def __init__(self, hosts: frozenset[str], since: int, until: int, failed_steps: list[Excuse]) -> None:
+        self.hosts = hosts
+        self.since = since
+        self.until = until
+        self.failed_steps = failed_steps
+        self.contradictions: list[Excuse] = []
+        """The times in which a witness contradicts the reports."""
+        self.witness: Op | None = None
+        """The first op that does."""
+
+    def waits(self, cluster: ClusterState, bound_ns: int) -> list[Wait]:
+        """Returns the parts of the time that count against the servers."""
+        starved = cluster.fault_state.starvation.excuses(self.hosts, self.since, self.until, cluster.error_ns)
+        return waits(self.since, self.until, [*starved, *self.failed_steps, *self.contradictions], bound_ns)
+
+    def contradicted_by_status(self, answer: Op) -> bool:
+        """Whether this `status` of one of its hosts, from within its time, contradicts that host's reports."""
+        return False
+
+    def contradicted_by_write(self, server: str, invoked: int, acknowledged: int) -> bool:
+        """Whether a write through one of its hosts, between these times in ns, contradicts that host's reports."""
+        return False
+
+    def contradict(self, witness: Op, since: int, until: int, bound_ns: int) -> None:
+        """Excludes the time of a witness, in ns.  Times within one bound of each other are merged to save memory."""
+        self.witness = self.witness or witness
+        if self.contradictions and -bound_ns <= since - self.contradictions[-1].until <= bound_ns:
+            last = self.contradictions.pop()
+            since, until = min(since, last.since), max(until, last.until)
+        self.contradictions.append(Excuse(since, until, True))
+
+    def contradiction(self, cluster: ClusterState, subject: str) -> Reason | None:
+        """Returns the reason that replaces the violation, if there is a witness.  `subject` starts the message."""
+        witness = self.witness
+        if witness is None:
+            return None
+        host = witness.server or str(witness.process)
+        proof = f"{host}'s status disagrees" if witness.f == "status" else f"a write through {host} succeeded"
+        advice = cluster.run.reports_from or "how its log is read"
+        times = f"for {seconds(self.until - self.since)} s from {seconds(self.since)} s on"
+        return Reason("contradicted", f"{subject} {times}, but {proof} (op {witness.index}); check {advice}", (host,))
+
+
+def cross_check(
+    ops: Iterable[Op],
+    suspects: Mapping[str | None, Sequence[tuple[SuspectedViolation, int]]],
+    written_group: str | None,
+) -> None:
+    """Marks the times of the suspected violations that a witness contradicts.
+
+    Args:
+        ops: The whole history, in the order of the file.  It must have been validated.
+        suspects: By group, each with the bound of its promise in nanoseconds.
+        written_group: The group that clients write to.
     """
     invoked: dict[Process, Op] = {}
     for op in ops:
@@ -42,14 +99,14 @@ def consult(
             if op.type == "invoke":
                 invoked[op.process] = op
             elif op.type == "ok" and invoke is not None and invoke.value == op.value and op.server is not None:
-                _consult_write(op, op.server, invoke.time, suspects.get(written, ()))
+                _check_write(op, op.server, invoke.time, suspects.get(written_group, ()))
 
 
-def _consult_write(ok: Op, server: str, invoked: int, suspects: Sequence[tuple[Suspect, int]]) -> None:
+def _check_write(ok: Op, server: str, invoked: int, suspects: Sequence[tuple[SuspectedViolation, int]]) -> None:
     for suspect, bound_ns in suspects:
         if _within(suspect, server, invoked, ok.time) and suspect.contradicted_by_write(server, invoked, ok.time):
             suspect.contradict(ok, invoked, ok.time, bound_ns)
 
 
-def _within(suspect: Suspect, host: str, since: int, until: int) -> bool:
+def _within(suspect: SuspectedViolation, host: str, since: int, until: int) -> bool:
     return suspect.since <= since <= until <= suspect.until and host in suspect.hosts

@@ -1,15 +1,18 @@
-"""Hands each op of a history to the promises that need it.
+"""Feeds each op of a history to the promises that need it.
 
-    chunk of the file --+-- clients' ops, in the order of the file ----------------> durability
+    chunk of the file --+-- clients' ops, in the order of the file ---------------> durability
                         |
-                        +-- other ops -> typed values -> sorted by time -> world --> all other promises
+                        +-- other ops -> parsed -> sorted by time -> cluster state -> all other promises
 
-Two orders, because clients run in the controller and share its clock, while reports of hosts arrive late.  An op of the
-controller divides the ops of clients: those that follow a `phase` belong to it.
+There are two orders, because clients run in the controller and share its clock, while reports from hosts arrive late
+(docs/history.md, "Two orders").  A client's op belongs to the last `phase` before it in the file.
 
-Clients' ops are nearly all of a history, so `durability` takes them many at a time, in one loop (`feed_clients`).  The
-others wait until there are `TOGETHER` of them, which takes some 25 MB.  With 4,000 at a time, a history of many groups
-took a tenth longer on a busy machine.  No verdict depends on how many ops come at a time.
+Clients' ops are nearly all of a history, so `durability` consumes them in bulk (`feed_clients`).  The others are
+dispatched in batches of `BATCH_OPS`, which takes about 25 MB.  With batches of 4,000, a history of many groups took a
+tenth longer on a busy machine.  No verdict depends on the batch size.
+
+Most server reports are states, and few of those matter to any one promise.  So each promise declares which it needs
+(`ReportPromise.state_filter`).  The referee (docs/referee.md) sees every state, and checks that this changes no result.
 """
 
 from __future__ import annotations
@@ -20,8 +23,18 @@ from collections.abc import Callable, Iterator, Sequence
 from onethrone.checker import inconclusive
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process, ReorderBuffer
-from onethrone.checker.majority import Electorate
-from onethrone.checker.parsing import UsualReports, check_unknown, parse_value
+from onethrone.checker.intervals import FOREVER
+from onethrone.checker.majority import VoterSet
+from onethrone.checker.parsing import FastParser, check_process, parse_value
+from onethrone.checker.promises.base import (
+    ALL_STATES,
+    CLUSTER_CHANGES,
+    DURABLE_CHANGES,
+    LEADER_STATES,
+    Promise,
+    ReportPromise,
+    is_report_promise,
+)
 from onethrone.checker.promises.convergence import Convergence
 from onethrone.checker.promises.durability import Durability
 from onethrone.checker.promises.epochs import Epochs
@@ -29,32 +42,30 @@ from onethrone.checker.promises.evidence import Evidence
 from onethrone.checker.promises.leader_history import LeaderHistory
 from onethrone.checker.promises.partial_connectivity import PartialConnectivity
 from onethrone.checker.promises.stepping_down import SteppingDown
-from onethrone.checker.promises.stored import StoredAsReported
+from onethrone.checker.promises.stored import StoredState
 from onethrone.checker.promises.unique_leader import UniqueLeader
 from onethrone.checker.promises.votes import Votes
 from onethrone.checker.reported_errors import ReportedErrors
-from onethrone.checker.results import EVERY_STATE, OF_LEADERS, OF_MEMORY, OF_THE_WORLD, OfReports, Promise, of_reports
 from onethrone.checker.schema import (
-    EVERY,
+    SORTED_TYPES,
     End,
     Granted,
     GroupOp,
     InvalidValue,
-    OnDisk,
     Phase,
     RunOp,
     Started,
     State,
     Stopped,
+    Stored,
 )
-from onethrone.checker.servers import FOR_EVER
-from onethrone.checker.tcp_backoff import Silence
+from onethrone.checker.tcp_backoff import BackoffNotes
 
 PROMISES: tuple[Callable[[ClusterState], Promise], ...] = (
     UniqueLeader,
     Epochs,
     Votes,
-    StoredAsReported,
+    StoredState,
     LeaderHistory,
     Durability,
     Evidence,
@@ -64,271 +75,269 @@ PROMISES: tuple[Callable[[ClusterState], Promise], ...] = (
 )
 """In the order of `checker.catalog`."""
 
-TOGETHER = 50_000
-"""Number of ops of servers, nemesis and controller after which those that are old enough go to the promises."""
+BATCH_OPS = 50_000
+"""Number of ops of servers, nemesis and controller that are buffered before a dispatch."""
 
-IN_CACHE = 250
-"""Number of these that are fetched, judged and freed in one go, so that each comes from memory only once."""
+CACHE_OPS = 250
+"""Number of ops that are dispatched and freed at once, so that they stay in the processor's cache."""
 
 AFTER_END = 'an op after "end", which is the last op of a run; take it out, or put "end" last'
 
 
 class Dispatcher:
-    """All promises over one history: `feed` it the ops in the order of the file, then `drain` it."""
+    """Runs all promises over one history.  `feed` it the ops, then pass it to `verdict.build_verdict`.
 
-    def __init__(self, knowledge_ends: int = FOR_EVER) -> None:
-        self.knowledge_ends = knowledge_ends
+    Args:
+        horizon: The time after which missing reports prove nothing, in nanoseconds of the run
+            (`inconclusive.find_horizon`).
+    """
+
+    def __init__(self, horizon: int = FOREVER) -> None:
+        self.horizon = horizon
         self.run: RunOp | None = None
-        self._usual: UsualReports | None = None
+        self._fast_parser: FastParser | None = None
         self.cluster: ClusterState | None = None
-        self.facts = inconclusive.Happened()
+        self.facts = inconclusive.RunFacts()
         self.durability: Durability | None = None
         """The promise about clients, which all groups share."""
-        self.judging: dict[str | None, Judging] = {}
-        """By group; under None the one that has no name, or, in a run with groups, what concerns them all."""
-        self._electorates: dict[int, Electorate] = {}
-        """By their voters: groups with the same members share what was worked out."""
-        self._common: list[Op] = []
-        """In a run with groups: the ops that concern them all, for a group that is made later."""
-        self.written: str | None = None
-        """The group that clients write to: the last that was made before the first phase."""
+        self.by_group: dict[str | None, GroupDispatcher] = {}
+        """By group name.  None is the only group of a run without groups; otherwise it has what all groups share."""
+        self._voter_sets: dict[int, VoterSet] = {}
+        """By their voters, so that groups with the same members share memo tables."""
+        self._shared_ops: list[Op] = []
+        """The ops that concern all groups, to replay for a group that is created later."""
+        self.written_group: str | None = None
+        """The group that clients write to: the last one created before the first phase."""
         self.phase: str | None = None
         """The phase of the run that the file has reached."""
-        self.waiting: list[Op] = []
-        """Ops that are not clients', not yet typed and sorted."""
+        self.unparsed: list[Op] = []
+        """Ops of servers, nemesis and controller that are not yet parsed and sorted."""
         self.order = ReorderBuffer()
-        self._sorted = 0
-        """Number of ops that were sorted since some were handed over."""
+        self._batch_size = 0
+        """Number of ops sorted since the last dispatch."""
         self.ended = False
         """The file has reached the `end` op."""
         self.ops = 0
         self.error_index = 0
-        """The index of the op that is at fault."""
+        """After `feed` has raised, the index of the malformed op."""
         self.unknown_f: Counter[str] = Counter()
         self.unreadable: Counter[str] = Counter()
         """Host -> how many of its lines could not be used."""
-        self.complaints = ReportedErrors()
-        self.silence = Silence()
+        self.reported_errors = ReportedErrors()
+        self.backoff_notes = BackoffNotes()
 
     def feed(self, ops: Sequence[Op]) -> None:
-        """Takes the next ops.  Raises ValueProblem when the value of the op `at` is not right."""
-        self._divide(iter(ops))
+        """Consumes the next ops of the file.  Their values are replaced with parsed ones.
+
+        Raises:
+            InvalidValue: An op is malformed.  `error_index` says which.
+        """
+        self._split_clients(iter(ops))
         self.ops += len(ops)
-        self._sort()
-        if self._sorted >= TOGETHER:
+        self._parse_and_sort()
+        if self._batch_size >= BATCH_OPS:
             self.dispatch_ready()
 
     def dispatch_ready(self) -> None:
-        """Hands over the ops that are old enough to be in their order, however few they are."""
-        self._sort()
-        self._sorted = 0
-        while ops := self.order.pop_ready(IN_CACHE):
-            self._hand_over(ops)
+        """Dispatches the ops that have left the reorder window, without waiting for a full batch."""
+        self._parse_and_sort()
+        self._batch_size = 0
+        while ops := self.order.pop_ready(CACHE_OPS):
+            self._dispatch(ops)
 
     def drain(self) -> None:
-        """Hands over all that is left; the history is at its end."""
-        self._sort()
-        self._hand_over(self.order.pop_all())
+        """Dispatches all remaining ops, at the end of the history."""
+        self._parse_and_sort()
+        self._dispatch(self.order.pop_all())
 
-    def _divide(self, ops: Iterator[Op]) -> None:
-        """Gives `durability` what clients did.  All else waits, and that of the controller for nothing."""
-        while (op := self._next(ops)) is not None:
-            self.waiting.append(op)
-            self._sort()
+    def _split_clients(self, ops: Iterator[Op]) -> None:
+        """Feeds the ops of clients to `durability`, and queues the others.  The controller's are parsed at once."""
+        while (op := self._next_non_client(ops)) is not None:
+            self.unparsed.append(op)
+            self._parse_and_sort()
 
-    def _next(self, ops: Iterator[Op]) -> Op | None:
-        """The next op that `durability` has no part in, and that may change what the next ones mean."""
+    def _next_non_client(self, ops: Iterator[Op]) -> Op | None:
+        """Consumes ops up to the next one that may change the meaning of later ones, and returns it."""
         if self.durability is None or self.ended:
             return next(ops, None)
         try:
-            return self.durability.feed_clients(ops, self.phase, self.waiting)
-        except InvalidValue as problem:
-            self._sort()  # the first op that is at fault is the one to name
-            self.error_index = problem.index
+            return self.durability.feed_clients(ops, self.phase, self.unparsed)
+        except InvalidValue as error:
+            self._parse_and_sort()  # an earlier op may be malformed too, and the error names the first
+            self.error_index = error.index
             raise
 
-    def _sort(self) -> None:
-        """Gives the waiting ops typed values, and their places in the order of time."""
-        waiting, self.waiting = self.waiting, []
-        self._sorted += len(waiting)
-        for op in waiting:
-            if self._usual is not None and not self.ended and self._usual.typed(op):
+    def _parse_and_sort(self) -> None:
+        """Parses the queued ops, and moves them to the reorder buffer."""
+        unparsed, self.unparsed = self.unparsed, []
+        self._batch_size += len(unparsed)
+        for op in unparsed:
+            if self._fast_parser is not None and not self.ended and self._fast_parser.parse(op):
                 self.order.push(op)
             else:
                 self.error_index = op.index
-                self._take(op)
+                self._parse(op)
 
-    def _take(self, op: Op) -> None:
+    def _parse(self, op: Op) -> None:
         if self.ended:
             raise InvalidValue(AFTER_END)
         if self.run is None and not (op.process == "controller" and op.f == "run"):
             raise InvalidValue('the first op has to be "run", by the process "controller"')
         if op.process == "nemesis" and op.type == "ok":
-            self.silence.look(op)
+            self.backoff_notes.feed(op)
         if not parse_value(op, self.run):
-            if type(op.process) is int:
-                check_unknown(op)
-            self.unknown_f[op.f] += 1
-            if op.f == "unreadable":
-                self.unreadable[str(op.process)] += 1
-            if op.f == "complaint":
-                self.complaints.add(op)
+            self._count_untyped(op)
         elif type(op.value) is RunOp:  # isinstance of a Struct goes through ABCMeta, and takes a microsecond
             if self.run is not None:
                 raise InvalidValue("a second run op: a history is of one run")
-            self._begin(op.value)
+            self._start_run(op.value)
+        elif type(op.value) is GroupOp:
+            self._add_group(op.value.group, op.time)
         else:
-            if type(op.value) is GroupOp:
-                self._add_group(op.value.group, op.time)
-                return
             if type(op.value) is Phase:
                 self.phase = op.value.phase
             self.ended = type(op.value) is End
             self.order.push(op)
 
-    def _begin(self, run: RunOp) -> None:
-        self.run, self._usual = run, UsualReports(run)
-        self.cluster = cluster = ClusterState(run, self.knowledge_ends)
+    def _count_untyped(self, op: Op) -> None:
+        if type(op.process) is int:
+            check_process(op)
+        self.unknown_f[op.f] += 1
+        if op.f == "unreadable":
+            self.unreadable[str(op.process)] += 1
+        if op.f == "complaint":
+            self.reported_errors.add(op)
+
+    def _start_run(self, run: RunOp) -> None:
+        self.run, self._fast_parser = run, FastParser(run)
+        self.cluster = cluster = ClusterState(run, self.horizon)
         promises = [promise(cluster) for promise in PROMISES]
         self.durability = next(promise for promise in promises if isinstance(promise, Durability))
-        self.judging[None] = Judging(cluster, promises if run.groups is None else [self.durability])
+        self.by_group[None] = GroupDispatcher(cluster, promises if run.groups is None else [self.durability])
         for group in run.groups or ():
             self._add_group(group, 0)
 
     def _add_group(self, group: str, created: int) -> None:
-        """It is judged from the beginning of the run; its account of time begins at `created`, in ns."""
+        """Adds a group.  It is judged from the start of the run, but its account of time starts at `created`, in ns."""
         if self.phase is None:
-            self.written = group
+            self.written_group = group
         assert self.run is not None
         assert self.cluster is not None
-        assert self._usual is not None
-        self._usual.groups[group] = group
-        cluster = ClusterState(self.run.of_group(group), self.knowledge_ends, created)
-        cluster.electorate = self._electorates.setdefault(cluster.electorate.voters, cluster.electorate)
+        assert self._fast_parser is not None
+        self._fast_parser.groups[group] = group
+        cluster = ClusterState(self.run.for_group(group), self.horizon, created)
+        cluster.voter_set = self._voter_sets.setdefault(cluster.voter_set.voters, cluster.voter_set)
         promises = [promise(cluster) for promise in PROMISES if promise is not Durability]
-        judging = self.judging[group] = Judging(cluster, promises)
-        for op in self._common:
+        group_dispatcher = self.by_group[group] = GroupDispatcher(cluster, promises)
+        for op in self._shared_ops:
             cluster.feed(op)
-            judging.feed(op)
-        cluster.share(self.cluster.fault_state)
+            group_dispatcher.feed(op)
+        cluster.share_fault_state(self.cluster.fault_state)
 
     @property
-    def worlds(self) -> list[ClusterState]:
-        """As each group has it."""
+    def clusters(self) -> list[ClusterState]:
+        """The state of each group."""
         return [
-            judging.cluster for group, judging in self.judging.items() if group is not None or len(self.judging) == 1
+            group_dispatcher.cluster
+            for group, group_dispatcher in self.by_group.items()
+            if group is not None or len(self.by_group) == 1
         ]
 
     @property
     def promises(self) -> list[Promise]:
-        """Those of all groups."""
-        return [promise for judging in self.judging.values() for promise in judging.promises]
+        """The promises of all groups."""
+        return [promise for group_dispatcher in self.by_group.values() for promise in group_dispatcher.promises]
 
-    def _hand_over(self, ops: list[Op]) -> None:
-        judging, counted = self.judging, self.facts.takes
-        groups = list(judging.values())
+    def _dispatch(self, ops: list[Op]) -> None:
+        by_group, counted_types = self.by_group, self.facts.op_types
+        groups = list(by_group.values())
         in_groups = self.run is not None and self.run.groups is not None
         for op in ops:
             value = op.value
             if type(value) is State:
-                judging[value.group].state(op, value)
-            elif type(value) is OnDisk:
-                group = judging[value.group]
+                by_group[value.group].feed_state(op, value)
+            elif type(value) is Stored:
+                group = by_group[value.group]
                 group.cluster.feed(op)
                 group.feed(op)
             else:
                 time = op.time
                 for group in groups:
-                    if time >= group.cluster.picture_due:
-                        group.cluster.take_picture(op)
-                changed = judging[None].cluster.fault_state.feed(op)
+                    if time >= group.cluster.snapshot_due:
+                        group.cluster.take_snapshot(op)
+                changed = by_group[None].cluster.fault_state.feed(op)
                 for group in groups:
-                    group.cluster.follow(op, changed)
+                    group.cluster.advance(op, changed)
                     group.feed(op)
                 if in_groups:
-                    self._common.append(op)
-                if type(value) in counted:
+                    self._shared_ops.append(op)
+                if type(value) in counted_types:
                     self.facts.feed(op)
 
-
-# All promises about what the servers of one group report, and the world that they look at.
-#
-# Nearly all reports are of states, and few of them say anything new to most promises.  So a `state` is not handed to a
-# promise that it cannot concern.  Which those are, a promise says itself, by its member `states`:
-#
-# ==================  ===================================================================================================
-# `EVERY_STATE`       it needs all of them
-# `OF_LEADERS`        those as LEADING, and the host's next state, start or stop: what others say is nothing to it
-# `OF_MEMORY`         a host's first since its last start or stop, and those whose epochs or vote differ from the one
-#                     before
-# `OF_THE_WORLD`      those after which somebody else may lead, or which come when such a promise has to look at the time
-# ==================  ===================================================================================================
-#
-# That this changes no result is what the referee is for (`tests/checker/referee.py`): it is shown every state.
 
 Feed = Callable[[Op], None]
 
 
-class _SaidBefore:
+class _LastReport:
     """What the next state of a host is compared with."""
 
     def __init__(self) -> None:
         self.leads = False
         """Its last `state`, `started` or `stopped` was a state as LEADING."""
-        self.known = False
+        self.was_state = False
         """Its last report was a state, with the epochs and the vote below."""
         self.accepted: int | None = None
         self.current: int | None = None
         self.granted: Granted | None = None
 
 
-class Judging:
-    """Give it every op of controller, nemesis and servers that concerns the group, in order and with typed values."""
+class GroupDispatcher:
+    """Feeds one group's sorted, parsed ops to its `promises`, which read `cluster`."""
 
     def __init__(self, cluster: ClusterState, promises: Sequence[Promise]) -> None:
         self.cluster = cluster
         self.promises = promises
-        reported = [promise for promise in promises if of_reports(promise)]
-        others = [promise for promise in reported if promise.states != OF_LEADERS]
+        report_promises = [promise for promise in promises if is_report_promise(promise)]
+        others = [promise for promise in report_promises if promise.state_filter != LEADER_STATES]
         self._feeds: dict[type, list[Feed]] = {
-            kind: [promise.feed for promise in others if kind in promise.takes] for kind in EVERY
+            kind: [promise.feed for promise in others if kind in promise.op_types] for kind in SORTED_TYPES
         }
-        self._every = _feeds(reported, EVERY_STATE)
-        self._of_leaders = _feeds(reported, OF_LEADERS)
-        self._of_memory = _feeds(reported, OF_MEMORY)
-        self._of_the_world = _feeds(reported, OF_THE_WORLD)
-        self._said: dict[Process, _SaidBefore] = {host: _SaidBefore() for host in cluster.run.ensemble}
+        self._all_states = _feeds(report_promises, ALL_STATES)
+        self._leader_states = _feeds(report_promises, LEADER_STATES)
+        self._durable_changes = _feeds(report_promises, DURABLE_CHANGES)
+        self._cluster_changes = _feeds(report_promises, CLUSTER_CHANGES)
+        self._last_reports: dict[Process, _LastReport] = {host: _LastReport() for host in cluster.run.ensemble}
 
     def feed(self, op: Op) -> None:
-        """Takes an op that is no `state`, after the world has."""
-        said, kind = self._said.get(op.process), type(op.value)
-        if said is not None:
-            said.known = False
-            if said.leads and (kind is Started or kind is Stopped):
-                said.leads = False
-                for feed in self._of_leaders:
+        """Dispatches an op that is not a `state`.  The caller has already applied it to `cluster`."""
+        last, kind = self._last_reports.get(op.process), type(op.value)
+        if last is not None:
+            last.was_state = False
+            if last.leads and (kind is Started or kind is Stopped):
+                last.leads = False
+                for feed in self._leader_states:
                     feed(op)
         for feed in self._feeds[kind]:
             feed(op)
 
-    def state(self, op: Op, state: State) -> None:
-        """Takes a `state`, whose value is given besides, and hands it to the world first."""
+    def feed_state(self, op: Op, state: State) -> None:
+        """Applies a `state` op with this value to `cluster`, then dispatches it."""
         if self.cluster.feed_state(op, state):
-            for feed in self._of_the_world:
+            for feed in self._cluster_changes:
                 feed(op)
-        for feed in self._every:
+        for feed in self._all_states:
             feed(op)
-        said, leads = self._said[op.process], state.role == "LEADING"
-        if leads or said.leads:
-            said.leads = leads
-            for feed in self._of_leaders:
+        last, leads = self._last_reports[op.process], state.role == "LEADING"
+        if leads or last.leads:
+            last.leads = leads
+            for feed in self._leader_states:
                 feed(op)
         accepted, current, granted = state.accepted_epoch, state.current_epoch, state.granted
-        if not said.known or accepted != said.accepted or current != said.current or granted != said.granted:
-            said.known, said.accepted, said.current, said.granted = True, accepted, current, granted
-            for feed in self._of_memory:
+        if not last.was_state or accepted != last.accepted or current != last.current or granted != last.granted:
+            last.was_state, last.accepted, last.current, last.granted = True, accepted, current, granted
+            for feed in self._durable_changes:
                 feed(op)
 
 
-def _feeds(promises: Sequence[OfReports], states: str) -> list[Feed]:
-    return [promise.feed for promise in promises if promise.states == states and State in promise.takes]
+def _feeds(promises: Sequence[ReportPromise], state_filter: str) -> list[Feed]:
+    return [promise.feed for promise in promises if promise.state_filter == state_filter and State in promise.op_types]

@@ -1,29 +1,29 @@
 """What a fault does, as sets of effects, and what each effect means to a promise.
 
-The checkers know no kind of fault by its name.  They learn from the history which effects a fault has:
+The checkers do not know faults by name.  The history lists the effects of each (docs/history.md, "Nemesis ops"):
 
 ==============================  ======================================  ================================================
-effect                          while it may be in force                while it is surely in force
+effect                          while it may be active                  while it is surely active
 ==============================  ======================================  ================================================
-`{"down": ["n1"]}`              n1 is not fit                           n1 does not run
-`{"paused": ["n1"]}`            n1 is not fit                           n1 is silent, and keeps its state
-`{"clock": ["n1"]}`             n1 is not fit
-`{"disk": ["n1"]}`              n1 is not fit
-`{"drops": {"n1": ["n2"]}}`     n1 may not hear n2                      n1 does not hear n2
-`{"degraded": {"n1": ["n2"]}}`  n1 may not hear n2 well
+`{"down": ["n1"]}`              n1 is unhealthy                         n1 does not run
+`{"paused": ["n1"]}`            n1 is unhealthy                         n1 is silent, and keeps its state
+`{"clock": ["n1"]}`             n1 is unhealthy
+`{"disk": ["n1"]}`              n1 is unhealthy
+`{"drops": {"n1": ["n2"]}}`     n1 may not receive from n2              n1 does not receive from n2
+`{"degraded": {"n1": ["n2"]}}`  n1 may have a lossy link from n2
 any other                       no majority has to have a leader
 ==============================  ======================================  ================================================
 
-Each step of each fault makes new sets of old ones, so here an effect is a bit, and a set of effects an `int`: `a | b`
-and `a & b` are union and intersection, `a & ~b` is what only the first has, and a set that is not 0 is not empty.
+Every step of a fault combines sets of effects, so for speed an effect is a bit, and a set of effects is an `int`.
 
-For n hosts, the bits from the lowest up: n for each kind of effect on a server; n * n for each kind on a link, those of
-the first host (from the first host, from the second, ...), those of the second, and so on; and one for each effect that
-is not listed above, as it turns up.
+The layout for n hosts, from the lowest bit: n bits for each kind of effect on a server; n * n bits for each kind on a
+link, one row of senders for each receiver; and one bit for each unknown effect, in order of appearance.
+
+A set of hosts is an `int` too, in which each host has the bit of its `down` effect.
 
     >>> effects = Effects(["n1", "n2"])
-    >>> for atom in sorted(effects.atoms(effects.of([{"down": ["n1"]}, {"drops": {"n2": ["n1"]}}]))):
-    ...     print(atom)
+    >>> for effect in sorted(effects.to_tuples(effects.parse([{"down": ["n1"]}, {"drops": {"n2": ["n1"]}}]))):
+    ...     print(effect)
     ('down', 'n1')
     ('drops', 'n2', 'n1')
 """
@@ -37,93 +37,99 @@ from typing import Any
 ON_HOSTS = ("down", "paused", "clock", "disk")
 ON_LINKS = ("drops", "degraded")
 
-APART_MAX = 1000
-"""Maximum number of entries in the memo table of `apart`."""
+MEMO_MAX = 1000
+"""Maximum number of entries in the memo table of `cut_links`."""
 
-Atom = tuple[str, ...]
-"""One effect in words: ("down", host), ("paused", host), ("clock", host), ("disk", host), ("drops", host, from_host),
-("degraded", host, from_host), or ("unknown", what) for an effect that is not listed above."""
+Effect = tuple[str, ...]
+"""One effect as a tuple: ("down", host), ("paused", host), ("clock", host), ("disk", host), ("drops", receiver,
+sender), ("degraded", receiver, sender), or ("unknown", name).
+"""
 
 
-class EffectProblem(Exception):
-    """Effects that make no sense; the message says which part."""
+class InvalidEffect(Exception):
+    """A list of effects is malformed.  The message says which part."""
 
 
 class Effects:
-    """All effects that faults can have on these hosts and their links."""
+    """The bit layout of all effects that faults can have on `hosts` and their links."""
 
     def __init__(self, hosts: Iterable[str]) -> None:
         self.hosts = list(hosts)
         n = len(self.hosts)
-        self.place = {host: number for number, host in enumerate(self.hosts)}
+        self.position = {host: number for number, host in enumerate(self.hosts)}
         self.first = {kind: number * n for number, kind in enumerate(ON_HOSTS)}
         """The lowest bit of each kind."""
         self.first |= {kind: len(ON_HOSTS) * n + number * n * n for number, kind in enumerate(ON_LINKS)}
         self.down = {host: self.on_host("down", host) for host in self.hosts}
+        """The bit of each host."""
         self.downs = sum(self.down.values())
+        """The set of all hosts."""
         self.links = ((1 << len(ON_LINKS) * n * n) - 1) << self.first[ON_LINKS[0]]
         """All effects on links."""
         self.unknown_from = len(ON_HOSTS) * n + len(ON_LINKS) * n * n
         self._unknown: list[str] = []
         """Names of the effects that are not listed above, in the order of their bits."""
-        self._apart: dict[int, tuple[list[int], list[int]]] = {}
-        """The memo table of `apart`."""
+        self._cut_links: dict[int, tuple[list[int], list[int]]] = {}
+        """The memo table of `cut_links`."""
 
     def on_host(self, kind: str, host: str) -> int:
-        return 1 << self.first[kind] + self.place[host]
+        """Returns the bit of one effect on a host.  `kind` is one of `ON_HOSTS`."""
+        return 1 << self.first[kind] + self.position[host]
 
-    def unknown(self, what: str) -> int:
-        if what not in self._unknown:
-            self._unknown.append(what)
-        return 1 << self.unknown_from + self._unknown.index(what)
+    def unknown(self, name: str) -> int:
+        """Returns the bit of an effect that the checkers do not know, allocating it on first use."""
+        if name not in self._unknown:
+            self._unknown.append(name)
+        return 1 << self.unknown_from + self._unknown.index(name)
 
-    def of(self, listed: Iterable[dict[str, Any]]) -> int:
-        """The set of the effects that a nemesis op lists.  Ignores a link from a host to itself.
+    def parse(self, effects: Iterable[dict[str, Any]]) -> int:
+        """Converts the `effects` of a nemesis op to a bit set.  Ignores a link from a host to itself.
 
-        Raises EffectProblem.
+        Raises:
+            InvalidEffect: An effect has the wrong shape, or names a host that is not in the ensemble.
         """
-        found = 0
-        for effect in listed:
-            for kind, what in effect.items():
+        bits = 0
+        for effect in effects:
+            for kind, targets in effect.items():
                 if kind in ON_HOSTS:
-                    if not isinstance(what, list):
-                        raise EffectProblem(f"{kind!r} takes a list of hosts")
-                    found |= self._bits(what) << self.first[kind]
+                    if not isinstance(targets, list):
+                        raise InvalidEffect(f"{kind!r} takes a list of hosts")
+                    bits |= self._bits(targets) << self.first[kind]
                 elif kind in ON_LINKS:
-                    if not isinstance(what, dict) or not {list, dict}.issuperset(map(type, what.values())):
-                        raise EffectProblem(f"{kind!r} takes an object of host -> list of hosts")
-                    for host, others in what.items():
+                    if not isinstance(targets, dict) or not {list, dict}.issuperset(map(type, targets.values())):
+                        raise InvalidEffect(f"{kind!r} takes an object of host -> list of hosts")
+                    for host, others in targets.items():
                         row = self._bits(others)
-                        if host not in self.place:
-                            raise EffectProblem(f"{host!r} is not a host of the run's ensemble")
-                        place = self.place[host]
-                        found |= (row & ~(1 << place)) << self.first[kind] + place * len(self.hosts)
+                        if host not in self.position:
+                            raise InvalidEffect(f"{host!r} is not a host of the run's ensemble")
+                        position = self.position[host]
+                        bits |= (row & ~(1 << position)) << self.first[kind] + position * len(self.hosts)
                 else:
-                    found |= self.unknown(kind)
-        return found
+                    bits |= self.unknown(kind)
+        return bits
 
     def _bits(self, hosts: Iterable[Any]) -> int:
-        """A bit for each of these hosts: that of its `down`."""
-        found, host = 0, None
+        """Converts host names to a set of hosts."""
+        bits, host = 0, None
         try:
             for host in hosts:
-                found |= self.down[host]
+                bits |= self.down[host]
         except (KeyError, TypeError):
-            raise EffectProblem(f"{host!r} is not a host of the run's ensemble") from None
-        return found
+            raise InvalidEffect(f"{host!r} is not a host of the run's ensemble") from None
+        return bits
 
-    def about(self, host: str) -> int:
-        """All effects on a host: on its server, and on what comes to it."""
+    def all_on(self, host: str) -> int:
+        """Returns all effects that a host's injector applies: those on its server and on its incoming links."""
         n = len(self.hosts)
-        row = (1 << n) - 1 << self.place[host] * n
+        row = (1 << n) - 1 << self.position[host] * n
         return sum(self.on_host(kind, host) for kind in ON_HOSTS) | sum(row << self.first[kind] for kind in ON_LINKS)
 
     def paused(self, effects: int) -> int:
-        """The hosts that these effects pause, each by the bit of its `down`."""
+        """Returns the set of hosts that these effects pause."""
         return effects >> self.first["paused"] & self.downs
 
-    def unfit(self, effects: int) -> int:
-        """The hosts whose servers these effects may keep from work, each by the bit of its `down`."""
+    def unhealthy(self, effects: int) -> int:
+        """Returns the set of hosts whose servers these effects may impair.  An unknown effect may impair all."""
         if effects >> self.unknown_from:
             return self.downs
         hit, on_hosts = 0, effects & ~self.links
@@ -132,47 +138,53 @@ class Effects:
             on_hosts >>= len(self.hosts)
         return hit & self.downs
 
-    def hosts_down(self, effects: int) -> list[str]:
-        """The hosts that these effects take down."""
+    def hosts_in(self, effects: int) -> list[str]:
+        """Returns the names of the hosts in a set of hosts, or of those that a set of effects takes down."""
         if not effects & self.downs:
             return []
         return [host for host, down in self.down.items() if effects & down]
 
-    def apart(self, effects: int, degraded: bool = False) -> tuple[list[int], list[int]]:
-        """For each host by its place: the hosts that it is cut from in at least one direction; in both directions.
+    def cut_links(self, effects: int, degraded: bool = False) -> tuple[list[int], list[int]]:
+        """Finds the links that a set of effects cuts.
 
-        Hosts are given by the bits of their `down`.  `degraded`: a degraded link counts as cut.
+        Args:
+            effects: A set of effects.
+            degraded: Count a degraded link as cut.
+
+        Returns:
+            Two lists, indexed by host position: the hosts that it is cut from in at least one direction, and those that
+            it is cut from in both.
         """
         links = effects >> self.first["drops"]
         if degraded:
             links |= effects >> self.first["degraded"]
         links &= (1 << len(self.hosts) ** 2) - 1
-        if links not in self._apart:
-            if len(self._apart) > APART_MAX:
-                self._apart.clear()
-            self._apart[links] = self._find_apart(links)
-        return self._apart[links]
+        if links not in self._cut_links:
+            if len(self._cut_links) > MEMO_MAX:
+                self._cut_links.clear()
+            self._cut_links[links] = self._find_cut_links(links)
+        return self._cut_links[links]
 
-    def _find_apart(self, links: int) -> tuple[list[int], list[int]]:
+    def _find_cut_links(self, links: int) -> tuple[list[int], list[int]]:
         n = len(self.hosts)
-        rows = [links >> place * n & self.downs for place in range(n)]
+        rows = [links >> position * n & self.downs for position in range(n)]
         bits = format(links, f"0{n * n}b")  # the last row first, and of each row its last host
-        columns = [int(bits[n - 1 - place :: n], 2) for place in range(n)]
+        columns = [int(bits[n - 1 - position :: n], 2) for position in range(n)]
         return list(map(operator.or_, rows, columns)), list(map(operator.and_, rows, columns))
 
-    def atoms(self, effects: int) -> frozenset[Atom]:
-        """The same set in words."""
+    def to_tuples(self, effects: int) -> frozenset[Effect]:
+        """Converts a bit set to readable tuples."""
         n = len(self.hosts)
-        found: set[Atom] = set()
+        tuples: set[Effect] = set()
         while effects:
             bit = effects.bit_length() - 1
             effects ^= 1 << bit
             if bit >= self.unknown_from:
-                found.add(("unknown", self._unknown[bit - self.unknown_from]))
+                tuples.add(("unknown", self._unknown[bit - self.unknown_from]))
             elif bit < self.first[ON_LINKS[0]]:
-                found.add((ON_HOSTS[bit // n], self.hosts[bit % n]))
+                tuples.add((ON_HOSTS[bit // n], self.hosts[bit % n]))
             else:
                 link = bit - self.first[ON_LINKS[0]]
                 host, other = divmod(link % (n * n), n)
-                found.add((ON_LINKS[link // (n * n)], self.hosts[host], self.hosts[other]))
-        return frozenset(found)
+                tuples.add((ON_LINKS[link // (n * n)], self.hosts[host], self.hosts[other]))
+        return frozenset(tuples)

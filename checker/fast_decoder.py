@@ -1,11 +1,11 @@
-"""Decodes the lines of a history whose run is known.  It exists for speed alone.
+"""A faster decoder for the lines of a history whose ensemble is known.
 
-Most of a `state` is for people, such as its vote and its reason.  To build all that, and then a typed value of it,
-takes nearly twice as long as to decode the typed value from the text.  But to decode each line by itself slows the ops
-of clients down.  So each chunk is decoded in the way that would have suited those before.
+Most of a `state`, such as its vote and its reason, is only for people.  Building all of that and then converting it
+takes nearly twice as long as decoding the typed value directly.  But decoding line by line slows down the ops of
+clients.  So each chunk is decoded in the way that would have been best for the earlier ones.
 
-Whatever is unusual is refused here.  The reader then decodes it in the plain way, or says what is wrong.  There is
-one difference: a number that Python cannot hold, such as 1e999, passes here in a field that no checker reads.
+Anything unusual is rejected here.  The reader then decodes it in the plain way, or reports the error.  There is one
+difference: a number that Python cannot hold, such as 1e999, is accepted here in a field that no checker reads.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ import msgspec
 
 from onethrone.checker.history import Op, Process
 from onethrone.checker.history.op import decode_lines
-from onethrone.checker.schema import NO_HOSTS, OnDisk, RunOp, State
+from onethrone.checker.schema import RESERVED_NAMES, RunOp, State, Stored
 
 REPORT_BYTES = 170
 """Mean length of a line above which reports outweigh the rest.  A client's op has 110 bytes, a state 300 to 700."""
 
 _STATE, _STORED = b'"f":"state"', b'"f":"stored"'
-"""Hints only: a decoder refuses what is not for it."""
+"""Only hints: each decoder rejects other ops."""
 
 P = TypeVar("P", bound=Process)
 F = TypeVar("F", bound=str)
@@ -41,24 +41,28 @@ class _NarrowOp(Op, Generic[P, F, V, S], gc=False):
     server: S | None = None
 
 
-class Decoding:
-    """`decode_lines` is for `History.decode_lines`."""
+class FastDecoder:
+    """Decodes the lines that follow the op `run`.  Assign its `decode_lines` to `History.decode_lines`."""
 
     def __init__(self, run: RunOp) -> None:
-        self._of_any, self._of_states, self._of_disks = _decoders(frozenset(run.ensemble))
+        self._any_op, self._state_op, self._stored_op = _decoders(frozenset(run.ensemble))
         self._bytes = self._ops = 0
 
     def decode_lines(self, lines: bytes) -> list[Op]:
-        """An op for each line; a `state` or `stored` may have its typed value.  Raises one of `JSON_ERRORS`."""
+        """Decodes complete lines, one op each.  A `state` or `stored` may already have its typed value.
+
+        Raises:
+            JSON_ERRORS: A line is unusual or malformed.
+        """
         # Text that is skipped is not checked for UTF-8.
         if self._bytes > REPORT_BYTES * self._ops and lines.isascii():
-            state, stored, other = self._of_states.decode, self._of_disks.decode, self._of_any.decode
+            state, stored, other = self._state_op.decode, self._stored_op.decode, self._any_op.decode
             ops = [
                 state(line) if line.find(_STATE) > 0 else stored(line) if line.find(_STORED) > 0 else other(line)
                 for line in io.BytesIO(lines)
             ]
         else:
-            ops = decode_lines(lines, self._of_any)
+            ops = decode_lines(lines, self._any_op)
         self._bytes += len(lines)
         self._ops += len(ops)
         return ops
@@ -66,12 +70,12 @@ class Decoding:
 
 @functools.lru_cache(maxsize=100)
 def _decoders(hosts: frozenset[str]) -> tuple[msgspec.json.Decoder[Op], ...]:
-    """For any op, for `state` and for `stored`.  They know the names of the hosts, and so make no copies of them."""
+    """Returns decoders for any op, for `state` and for `stored`.  They intern the names of the hosts."""
     one_of: Any = Literal
     narrow: Any = _NarrowOp
     host = one_of[tuple(hosts)]
     return (
-        msgspec.json.Decoder(narrow[int | one_of[(*NO_HOSTS, *hosts)], str, Any, host]),
+        msgspec.json.Decoder(narrow[int | one_of[(*RESERVED_NAMES, *hosts)], str, Any, host]),
         msgspec.json.Decoder(narrow[host, Literal["state"], State, host]),
-        msgspec.json.Decoder(narrow[host, Literal["stored"], OnDisk, host]),
+        msgspec.json.Decoder(narrow[host, Literal["stored"], Stored, host]),
     )

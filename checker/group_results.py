@@ -1,12 +1,11 @@
-"""Results of several groups as those of one run.
+"""Merges the results of several groups, each of which elects its own leader, into the results of the run.
 
-Each group is judged by itself, with its own world and its own promises (`checker.dispatch`).  A promise is broken if it
-is in any group, and held if it is in all that could be judged.  Numbers are added up, but for those of which the
-greatest is meant (bounds, and what is called the longest).
+A promise is broken if it is broken in any group, and holds if it holds in all that could be judged (docs/history.md,
+"Groups").  Statistics are added up, except for bounds and longest times, of which the maximum is taken.
 
     >>> one = Result("epochs", True, stats={"reports": 3})
     >>> two = Result("epochs", "unknown", [], 0, [Reason("x", "none")])
-    >>> both = merged("epochs", {"a": one, "b": two})
+    >>> both = merge("epochs", {"a": one, "b": two})
     >>> both.valid, both.reasons, both.stats
     ('unknown', ['none (group b)'], {'reports': 3})
 """
@@ -19,22 +18,22 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.catalog import PROMISE_NAMES
-from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, unreported
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Valid, not_reported
 
 NAMED_MAX = 5
 """Maximum number of groups that a reason names."""
 
 
 def combine(verdicts: Iterable[Valid]) -> Valid:
-    """Invalid beats unknown beats valid."""
-    known = list(verdicts)
-    if False in known:
+    """Merges verdicts: invalid beats unknown, and unknown beats valid, as in Jepsen's `merge-valid`."""
+    outcomes = list(verdicts)
+    if False in outcomes:
         return False
-    return "unknown" if "unknown" in known else True
+    return "unknown" if "unknown" in outcomes else True
 
 
 class GroupVerdict(msgspec.Struct):
-    """What became of one group, in a line."""
+    """The verdict on one group, in brief."""
 
     valid: Valid
     broken: list[str]
@@ -46,8 +45,8 @@ class GroupVerdict(msgspec.Struct):
     """The longest real time without a leader."""
 
 
-def lines(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, GroupVerdict]:
-    """By group; empty for a run with one that has no name."""
+def group_verdicts(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, GroupVerdict]:
+    """Returns the verdict of each named group.  `by_group` maps group -> promise -> result."""
     return {
         group: GroupVerdict(
             combine(result.valid for result in results.values() if result.decides),
@@ -61,65 +60,71 @@ def lines(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, Grou
     }
 
 
-def in_one(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, Result]:
-    """The results of the run, by promise; under None are those that no group has."""
-    found = {}
+def merge_all(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, Result]:
+    """Returns the run's result for each promise.
+
+    Args:
+        by_group: Group -> promise -> result.  The key None has the promises that belong to no group.
+    """
+    merged = {}
     for name in PROMISE_NAMES:
-        results = {group: of[name] for group, of in by_group.items() if group is not None and name in of}
+        results = {
+            group: of_group[name] for group, of_group in by_group.items() if group is not None and name in of_group
+        }
         if name in by_group[None]:
-            found[name] = by_group[None][name]
+            merged[name] = by_group[None][name]
         else:
-            found[name] = merged(name, results) if results else unreported(name, "there was no group")
-    return found
+            merged[name] = merge(name, results) if results else not_reported(name, "there was no group")
+    return merged
 
 
-def merged(promise: str, results: Mapping[str, Result]) -> Result:
-    """`results`: of this promise, by group."""
+def merge(promise: str, results: Mapping[str, Result]) -> Result:
+    """Merges one promise's `results`, by group.  Messages get the group's name."""
     judged = {group: result for group, result in results.items() if result.judged}
     judged = {group: result for group, result in judged.items() if result.decides} or judged
-    kept = [
+    violations = [
         msgspec.structs.replace(violation, message=f"{violation.message} (group {group})", group=group)
         for group, result in results.items()
         for violation in result.violations
     ]
-    kept.sort(key=lambda violation: violation.time)
+    violations.sort(key=lambda violation: violation.time)
     return Result(
         promise,
         combine(result.valid for result in (judged or results).values()),
-        kept[:VIOLATIONS_MAX],
-        sum(result.violation_count for result in results.values()) - len(kept[:VIOLATIONS_MAX]),
-        _reasons(judged or results),
-        _stats(result.stats for result in results.values()),
+        violations[:VIOLATIONS_MAX],
+        sum(result.violation_count for result in results.values()) - len(violations[:VIOLATIONS_MAX]),
+        _merge_reasons(judged or results),
+        _merge_stats(result.stats for result in results.values()),
         bool(judged),
         any(result.tested for result in (judged or results).values()),
     )
 
 
-def _reasons(results: Mapping[str, Result]) -> list[Reason]:
+def _merge_reasons(results: Mapping[str, Result]) -> list[Reason]:
     """Each reason once, with the groups that have it."""
-    having: dict[Reason, list[str]] = {}
+    groups_by_reason: dict[Reason, list[str]] = {}
     for group, result in results.items():
         for reason in result.unknown:
-            having.setdefault(reason, []).append(group)
+            groups_by_reason.setdefault(reason, []).append(group)
     return [
-        msgspec.structs.replace(reason, message=f"{reason.message} ({_named(groups)})", groups=tuple(groups))
-        for reason, groups in having.items()
+        msgspec.structs.replace(reason, message=f"{reason.message} ({_list_groups(groups)})", groups=tuple(groups))
+        for reason, groups in groups_by_reason.items()
     ]
 
 
-def _named(groups: list[str]) -> str:
+def _list_groups(groups: list[str]) -> str:
     more = len(groups) - NAMED_MAX
     names = ", ".join(groups[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
     return f"group{'s' if len(groups) > 1 else ''} {names}"
 
 
-def _stats(stats: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+def _merge_stats(stats: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
+    merged: dict[str, Any] = {}
     for one in stats:
         for name, number in one.items():
             if isinstance(number, dict):
-                found[name] = _stats([found.get(name, {}), number])
+                merged[name] = _merge_stats([merged.get(name, {}), number])
                 continue
             greatest = name.startswith(("longest", "bound"))
-            found[name] = max(found.get(name, 0), number) if greatest else found.get(name, 0) + number
-    return {name: round(number, 3) if isinstance(number, float) else number for name, number in found.items()}
+            merged[name] = max(merged.get(name, 0), number) if greatest else merged.get(name, 0) + number
+    return {name: round(number, 3) if isinstance(number, float) else number for name, number in merged.items()}

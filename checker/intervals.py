@@ -1,7 +1,8 @@
-"""When servers may have led or followed, and so when a majority may have had a leader.
+"""When each server may have led or followed, and so when a majority may have had a leader.
 
-The time of a report has an error.  So a state is a `Spell`: it may have been current from the earliest time of its
-report to the latest time of what ended it.  Servers may have converged where spells of all of them overlap and agree:
+The time of a report has an error bound (docs/history.md, "Clock errors").  So a state is a `RoleInterval`, from the
+earliest time of its report to the latest time of the op that ended it.  Servers may have converged wherever their
+intervals overlap and name the same leader:
 
     n1 leads epoch 5          |-------------------------|
     n2 follows n1                 |-------|    |------------|
@@ -14,127 +15,157 @@ from __future__ import annotations
 import operator
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
+from typing import Final
 
 from onethrone.checker.history import Op
-from onethrone.checker.servers import FOR_EVER, Serves, may_follow
 
-SPELLS_MAX = 200
-"""Maximum number of spells that are kept of a server.  Nothing is judged of the time of those before."""
+FOREVER: Final = (1 << 62) - 1
+"""The end of an open interval, in ns: the greatest number that compiled code keeps in a machine word."""
 
-Together = tuple[int, int, int, int | None]
-"""A time in which servers may have served one leader: when it began, in ns, and by which op; when it ended, and by
-which op (None if none ended it yet)."""
+LeaderRef = tuple[int | None, int | None]
+"""The sid and epoch of the leader that a server follows, or its own if it leads.  None means not reported."""
 
-_by_beginning = operator.attrgetter("since", "since_op")
+INTERVALS_MAX = 200
+"""Maximum number of intervals kept for a server.  The time covered by dropped intervals is not judged."""
+
+Overlap = tuple[int, int, int, int | None]
+"""A time in which servers may have had one leader: (start in ns, its op, end in ns, its op or None if still open)."""
+
+_by_start = operator.attrgetter("since", "since_op")
 _by_ends = operator.itemgetter(0, 2)
 
 
-class Spell:
-    """A state that a server served in, and the run times, in ns, within which it may have been current."""
+def may_follow(follower: LeaderRef, leader: LeaderRef) -> bool:
+    """Whether a server that reports `follower` may be following `leader`.  An unreported field matches anything."""
+    return follower == leader or (
+        follower[0] in (None, leader[0]) and (leader[1] is None or follower[1] in (None, leader[1]))
+    )
 
-    __slots__ = ("leads", "serves", "since", "since_op", "until", "until_op")
 
-    def __init__(self, serves: Serves, leads: bool, since: int, since_op: int) -> None:
-        self.serves = serves
+class RoleInterval:
+    """A time in which a server may have led (`leads`) or followed `leader_ref`, in nanoseconds of the run."""
+
+    __slots__ = ("leader_ref", "leads", "since", "since_op", "until", "until_op")
+
+    def __init__(self, leader_ref: LeaderRef, leads: bool, since: int, since_op: int) -> None:
+        self.leader_ref = leader_ref
         self.leads = leads
         self.since = since
         self.since_op = since_op
         """The index of the op that reported it."""
-        self.until = FOR_EVER
+        self.until = FOREVER
         self.until_op: int | None = None
         """The index of the op that ended it; None if none did yet."""
 
 
-class Spells:
-    """Those of the servers of one group."""
+class RoleIntervals:
+    """The role intervals of the servers on `hosts`, within one group."""
 
     def __init__(self, hosts: Iterable[str]) -> None:
-        self.kept: dict[str, list[Spell]] = {host: [] for host in hosts}
-        """In the order of their reports; the last one until `FOR_EVER`, if the server still serves."""
-        self.lost_until = -FOR_EVER
-        """The time, in ns, up to which there were spells that were not kept, since there were too many."""
-        self._heard: dict[str, list[int]] = {host: [] for host in self.kept}
-        """For each spell the run time, in ns, that the history had reached at its report.  These times only rise."""
-        self._blur = 0
-        """The longest time, in ns, by which a spell may have begun before, or ended after, the history said so."""
+        self.by_host: dict[str, list[RoleInterval]] = {host: [] for host in hosts}
+        """In the order of their reports.  The last lasts until `FOREVER` if the server still has that role."""
+        self.dropped_until = -FOREVER
+        """The time, in ns, up to which intervals were dropped because of `INTERVALS_MAX`."""
+        self._reported_at: dict[str, list[int]] = {host: [] for host in self.by_host}
+        """For each interval, the time, in ns, that the history had reached at its report.  These only increase."""
+        self._error_ns = 0
+        """The most by which an interval may have started before the history reached its report."""
 
-    def feed(self, op: Op, now: int, host: str, serves: Serves | None, leads: bool) -> bool:
-        """The server serves so after `op`; the history has reached `now`, in ns.  Returns whether that is new."""
-        spells, time, error = self.kept[host], op.time, op.time_error or 0
+    def feed(self, op: Op, now: int, host: str, leader_ref: LeaderRef | None, leads: bool) -> bool:
+        """Records a server's role after an op.
+
+        Args:
+            op: The report, or the op that erased the server's state.
+            now: The time that the history has reached, in nanoseconds of the run.
+            host: The server.
+            leader_ref: Whom it follows, or itself if it leads; None if it does neither.
+            leads: Whether it leads.
+
+        Returns:
+            Whether that is a change.
+        """
+        intervals, time, error = self.by_host[host], op.time, op.time_error or 0
         since = time - error
-        if now - since > self._blur:  # noqa: PLR1730 - twice as fast as max
-            self._blur = now - since
-        if spells and (last := spells[-1]).until_op is None:
-            if serves == last.serves and leads is last.leads:
+        if now - since > self._error_ns:  # noqa: PLR1730 - twice as fast as max
+            self._error_ns = now - since
+        if intervals and (last := intervals[-1]).until_op is None:
+            if leader_ref == last.leader_ref and leads is last.leads:
                 if since < last.since:
                     last.since, last.since_op = since, op.index
                 return False
             last.until = time + error if time + error > last.since else last.since
             last.until_op = op.index
-        if serves is not None:
-            spells.append(Spell(serves, leads, since, op.index))
-            self._heard[host].append(now)
-            if len(spells) > SPELLS_MAX:
-                self.lost_until = max(self.lost_until, spells.pop(0).until)
-                del self._heard[host][0]
+        if leader_ref is not None:
+            intervals.append(RoleInterval(leader_ref, leads, since, op.index))
+            self._reported_at[host].append(now)
+            if len(intervals) > INTERVALS_MAX:
+                self.dropped_until = max(self.dropped_until, intervals.pop(0).until)
+                del self._reported_at[host][0]
         return True
 
     def forget(self, before: int) -> None:
-        """Drops the spells that were over by then, in ns."""
-        for host, spells in self.kept.items():
-            kept = [place for place, spell in enumerate(spells) if spell.until >= before]
-            self.kept[host] = [spells[place] for place in kept]
-            self._heard[host] = [self._heard[host][place] for place in kept]
+        """Drops the intervals that ended before this time, in ns."""
+        for host, intervals in self.by_host.items():
+            live = [position for position, interval in enumerate(intervals) if interval.until >= before]
+            self.by_host[host] = [intervals[position] for position in live]
+            self._reported_at[host] = [self._reported_at[host][position] for position in live]
 
-    def may_have_converged(self, members: Iterable[str], since: int, until: int) -> list[Together]:
-        """The times that begin between these two, in ns, or hold the first, in which the members may all have had one
-        established leader of theirs.  Sorted by when they begin; they may overlap.
+    def may_have_converged(self, members: Iterable[str], since: int, until: int) -> list[Overlap]:
+        """Finds the times in which all `members` may have had the same leader, which is one of them.
+
+        Args:
+            members: The hosts of a majority.
+            since: The start of the search, in nanoseconds of the run.
+            until: Its end.
+
+        Returns:
+            The times that touch that range, sorted by start.  They may overlap.
         """
-        leading: list[tuple[str, Spell]] = []
-        following: dict[str, list[Spell]] = {}
+        leading: list[tuple[str, RoleInterval]] = []
+        following: dict[str, list[RoleInterval]] = {}
         for host in sorted(members):  # of ops with equal times, the same one is named in every process
-            heard, serves = self._heard[host], False
+            reported_at, has_role = self._reported_at[host], False
             following[host] = follows = []
-            first = bisect_left(heard, since - self._blur, 1) - 1
-            for spell in self.kept[host][first : bisect_right(heard, until + self._blur, first)]:
-                if spell.since <= until and spell.until >= since:
-                    serves = True
-                    if spell.leads:
-                        leading.append((host, spell))
+            first = bisect_left(reported_at, since - self._error_ns, 1) - 1
+            for interval in self.by_host[host][first : bisect_right(reported_at, until + self._error_ns, first)]:
+                if interval.since <= until and interval.until >= since:
+                    has_role = True
+                    if interval.leads:
+                        leading.append((host, interval))
                     else:
-                        follows.append(spell)
-            if not serves:
+                        follows.append(interval)
+            if not has_role:
                 return []
-        found: list[Together] = []
+        overlaps: list[Overlap] = []
         for leader, lead in leading:
             common = [(max(lead.since, since), lead.since_op, lead.until, lead.until_op)]
             for host, follows in following.items():
                 if common and host != leader:
-                    common = _in_both(common, _following(follows, lead))
-            found += common
-        found.sort(key=_by_ends)
-        return found
+                    common = _intersect(common, _following(follows, lead))
+            overlaps += common
+        overlaps.sort(key=_by_ends)
+        return overlaps
 
 
-def _following(spells: list[Spell], lead: Spell) -> list[Together]:
-    """The times in which a server with these spells may have followed a leader: in order, and without overlaps."""
-    found: list[Together] = []
-    for spell in spells if len(spells) < 2 else sorted(spells, key=_by_beginning):
-        if may_follow(spell.serves, lead.serves):
-            if not found or spell.since > found[-1][2]:
-                found.append((spell.since, spell.since_op, spell.until, spell.until_op))
-            elif spell.until > found[-1][2]:
-                found[-1] = (found[-1][0], found[-1][1], spell.until, spell.until_op)
-    return found
+def _following(intervals: list[RoleInterval], lead: RoleInterval) -> list[Overlap]:
+    """Returns the sorted, disjoint times in which a server with these intervals may have followed `lead`."""
+    overlaps: list[Overlap] = []
+    for interval in intervals if len(intervals) < 2 else sorted(intervals, key=_by_start):
+        if may_follow(interval.leader_ref, lead.leader_ref):
+            if not overlaps or interval.since > overlaps[-1][2]:
+                overlaps.append((interval.since, interval.since_op, interval.until, interval.until_op))
+            elif interval.until > overlaps[-1][2]:
+                overlaps[-1] = (overlaps[-1][0], overlaps[-1][1], interval.until, interval.until_op)
+    return overlaps
 
 
-def _in_both(some: list[Together], others: list[Together]) -> list[Together]:
-    """The times that are in both lists; each is in order and without overlaps, and so is the result."""
-    found: list[Together] = []
+def _intersect(first_list: list[Overlap], second_list: list[Overlap]) -> list[Overlap]:
+    """Intersects two lists of sorted, disjoint times."""
+    overlaps: list[Overlap] = []
     one = other = 0
-    while one < len(some) and other < len(others):
-        since, since_op, until, until_op = some[one]
-        begins, begins_op, ends, ends_op = others[other]
+    while one < len(first_list) and other < len(second_list):
+        since, since_op, until, until_op = first_list[one]
+        begins, begins_op, ends, ends_op = second_list[other]
         if until < ends:
             one += 1
         else:
@@ -144,5 +175,5 @@ def _in_both(some: list[Together], others: list[Together]) -> list[Together]:
         if ends < until:
             until, until_op = ends, ends_op
         if since <= until:
-            found.append((since, since_op, until, until_op))
-    return found
+            overlaps.append((since, since_op, until, until_op))
+    return overlaps

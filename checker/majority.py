@@ -1,66 +1,77 @@
-"""What the voters of a group can achieve under some conditions: which majority has to have a leader, who has a quorum.
+"""Finds the healthy majority, which must have a leader (docs/history.md, "The healthy majority").
 
-The answer depends on who is fit, who is gone, and which links are cut.  Few such situations come up, again and again,
-so each is worked out once.  A set of hosts is an `int`, as in `checker.fault_state`.
+The answer depends on who is healthy, who is offline, and which links are cut.  The same few combinations recur, so each
+is computed once.  Sets of hosts and of effects are bit sets, as in `checker.effects`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from onethrone.checker.fault_state import Conditions
+from onethrone.checker.fault_state import FaultState
 from onethrone.checker.schema import RunOp
 
-REMEMBERED_MAX = 1000
+MEMO_MAX = 1000
 """Maximum number of entries in each memo table."""
 
 
-class Situation:
-    """What the conditions mean for one group, given whose states are known.  Sets of hosts are `int`s."""
+class Health:
+    """What the faults mean for one group: who is healthy, who is offline, and which majority must have a leader.
+
+    Get one from `VoterSet.health`, which describes the arguments.
+    """
 
     def __init__(
-        self, electorate: Electorate, fault_state: Conditions, known: int, crashed: int, unheard: int, back: int
+        self,
+        voter_set: VoterSet,
+        fault_state: FaultState,
+        with_state: int,
+        crashed: int,
+        unseen: int,
+        maybe_restarted: int,
     ) -> None:
-        effects = electorate.effects
+        effects = voter_set.effects
         possible, sure, verified = fault_state.possible, fault_state.sure, fault_state.verified
-        self.fit = fit = known & ~fault_state.unfit
-        self.back = back
+        self.healthy = healthy = with_state & ~fault_state.unhealthy
+        """The servers that run in a known state, and that no fault may impair."""
+        self.maybe_restarted = maybe_restarted
         """The servers that have no known state, but whose last state may be from after their restart."""
-        self.booting = effects.downs & ~(known | fault_state.stopped | unheard | back)
+        self.booting = effects.downs & ~(with_state | fault_state.stopped | unseen | maybe_restarted)
         """The servers that run, and have not reported a state since they started."""
-        self.crashed = (crashed | fault_state.crashed) & electorate.voters & ~(known | verified)
+        self.crashed = (crashed | fault_state.crashed) & voter_set.voters & ~(with_state | verified)
         """The voters that stopped with no verified fault, and have not reported a state since."""
-        self.gone = fault_state.gone & ~back | effects.paused(sure) | self.booting
-        self.members = electorate.majority(possible, sure, self.gone, fit)
-        self.majority = electorate.quorum(self.members)
-        """The majority that has to have a leader: `members` by name."""
+        self.offline = fault_state.offline & ~maybe_restarted | effects.paused(sure) | self.booting
+        """The servers that are down, booting, or surely paused."""
+        self.members = voter_set.majority(possible, sure, self.offline, healthy)
+        """The healthy majority as a bit set; 0 if there is none."""
+        self.majority = voter_set.quorum(self.members)
+        """The healthy majority by name; None if there is none."""
         self.verified_majority = self.majority
-        """The one that there would be if only verified faults had happened: no others, and no crashes."""
+        """The majority that there would be if only verified faults had happened: no others, and no crashes."""
         self.faulted = self.majority is None
-        """Verified faults, and servers that boot, are why no majority could converge."""
-        if verified != possible or self.crashed or unheard or back:
-            up = known | self.crashed | back
-            gone = effects.downs & ~up | effects.paused(verified)
-            members = electorate.majority(verified, verified, gone, up & ~effects.unfit(verified))
-            self.verified_majority = electorate.quorum(members)
-            self.faulted = not members and not (
-                self.crashed and self._crashes_cost_the_quorum(electorate, verified, up)
-            )
-        certain = possible == sure and fault_state.stopped | known == effects.downs
-        self.partly_connected = not self.members and certain and electorate.connected_quorum(possible, fit)
-        """No majority has to have a leader, nothing is in doubt, and yet fit voters that reach each other, directly or
-        through others of them, hold a quorum."""
+        """Whether verified faults and booting servers explain why there is no healthy majority."""
+        if verified != possible or self.crashed or unseen or maybe_restarted:
+            up = with_state | self.crashed | maybe_restarted
+            offline = effects.downs & ~up | effects.paused(verified)
+            members = voter_set.majority(verified, verified, offline, up & ~effects.unhealthy(verified))
+            self.verified_majority = voter_set.quorum(members)
+            self.faulted = not members and not (self.crashed and self._crashes_cost_the_quorum(voter_set, verified, up))
+        certain = possible == sure and fault_state.stopped | with_state == effects.downs
+        self.partly_connected = not self.members and certain and voter_set.connected_quorum(possible, healthy)
+        """Whether there is no healthy majority, no fault is in doubt, and yet a quorum of healthy voters is connected,
+        directly or through each other.
+        """
         self.quorate: dict[tuple[str, int], bool] = {}
         """The memo table of `Availability.may_have_quorum`, by leader and silent voters."""
 
-    def _crashes_cost_the_quorum(self, electorate: Electorate, verified: int, up: int) -> bool:
-        fit = up & ~electorate.effects.unfit(verified)
-        connected = electorate.connected_quorum
-        return connected(verified, fit) and not connected(verified, fit & ~self.crashed)
+    def _crashes_cost_the_quorum(self, voter_set: VoterSet, verified: int, up: int) -> bool:
+        healthy = up & ~voter_set.effects.unhealthy(verified)
+        connected = voter_set.connected_quorum
+        return connected(verified, healthy) and not connected(verified, healthy & ~self.crashed)
 
 
-class Electorate:
-    """The voters of a run, or of one of its groups."""
+class VoterSet:
+    """The voters of `run`, which may be one group of a larger run.  Answers questions about quorums under faults."""
 
     def __init__(self, run: RunOp) -> None:
         self.run = run
@@ -69,80 +80,98 @@ class Electorate:
         self.voters = sum(self.effects.down[host] for host in run.voters)
         self._quorums: dict[int, frozenset[str] | None] = {}
         self._majorities: dict[tuple[int, int, int, int], int] = {}
-        self._situations: dict[tuple[int, int, int, int, int], Situation] = {}
+        self._healths: dict[tuple[int, int, int, int, int], Health] = {}
 
-    def situation(self, fault_state: Conditions, known: int, crashed: int, unheard: int, back: int) -> Situation:
-        """Takes the servers that are in a known state, that had crashed, that never reported, and that may be back."""
-        key = (fault_state.key, known, crashed, unheard, back)
-        situation = self._situations.get(key)
-        if situation is None:
-            if len(self._situations) > REMEMBERED_MAX:
-                self._situations.clear()
-            situation = self._situations[key] = Situation(self, fault_state, known, crashed, unheard, back)
-        return situation
+    def health(
+        self, fault_state: FaultState, with_state: int, crashed: int, unseen: int, maybe_restarted: int
+    ) -> Health:
+        """Returns the group's health.
 
-    def majority(self, possible: int, sure: int, gone: int, fit: int) -> int:
-        """The majority that has to have a leader under these effects; 0 if there is none.
+        Args:
+            fault_state: The faults and processes now.
+            with_state: The servers that run in a known state.
+            crashed: The servers that had crashed before this op.
+            unseen: The servers of which nothing is known yet.
+            maybe_restarted: The servers without a known state whose last report may be from after their restart.
+        """
+        key = (fault_state.key, with_state, crashed, unseen, maybe_restarted)
+        health = self._healths.get(key)
+        if health is None:
+            if len(self._healths) > MEMO_MAX:
+                self._healths.clear()
+            health = self._healths[key] = Health(self, fault_state, with_state, crashed, unseen, maybe_restarted)
+        return health
 
-        They are a quorum of voters, all fit, every pair hears each other both ways, and every other voter is gone, or
-        cut from all of them in both directions.  There is at most one such set, since two quorums meet.
+    def majority(self, possible: int, sure: int, offline: int, healthy: int) -> int:
+        """Finds the healthy majority.
+
+        It is a quorum of healthy voters that all reach each other, while every other voter is offline or cut from all
+        of them in both directions.  There is at most one such set, since any two quorums intersect.
+
+        Args:
+            possible: The effects that may be active.
+            sure: The effects that are surely active.
+            offline: The servers that are down, booting, or surely paused.
+            healthy: The healthy servers.
+
+        Returns:
+            Its members, or 0 if there is none.
         """
         links = self.effects.links
-        if self.quorum(self.voters & fit) is None:
+        if self.quorum(self.voters & healthy) is None:
             return 0
         if not possible & links:
-            return 0 if self.voters & ~(gone | fit) else self.voters & fit
-        key = (possible & links, sure & links, gone, fit)
+            return 0 if self.voters & ~(offline | healthy) else self.voters & healthy
+        key = (possible & links, sure & links, offline, healthy)
         if key not in self._majorities:
-            if len(self._majorities) > REMEMBERED_MAX:
+            if len(self._majorities) > MEMO_MAX:
                 self._majorities.clear()
-            self._majorities[key] = self._find_majority(possible, sure, gone, fit)
+            self._majorities[key] = self._find_majority(possible, sure, offline, healthy)
         return self._majorities[key]
 
-    def _find_majority(self, possible: int, sure: int, gone: int, fit: int) -> int:
-        _, cut = self.effects.apart(sure)
-        for group in _groups(self.voters & ~gone, cut):
-            if not group & ~fit and (hosts := self.quorum(group)) is not None:
-                apart, _ = self.effects.apart(possible, degraded=True)
-                return 0 if any(apart[self.effects.place[host]] & group for host in hosts) else group
+    def _find_majority(self, possible: int, sure: int, offline: int, healthy: int) -> int:
+        _, cut = self.effects.cut_links(sure)
+        for group in _components(self.voters & ~offline, cut):
+            if not group & ~healthy and (hosts := self.quorum(group)) is not None:
+                cut_from, _ = self.effects.cut_links(possible, degraded=True)
+                return 0 if any(cut_from[self.effects.position[host]] & group for host in hosts) else group
         return 0
 
     def may_have_quorum(self, sure: int, silent: int, host: str) -> bool:
-        """Whether `host` holds a quorum with the voters that are neither `silent` nor cut from it by these effects."""
+        """Whether `host` forms a quorum with the voters that are neither `silent` nor cut from it by `sure` effects."""
         effects = self.effects
         if sure & effects.links:
-            apart, _ = effects.apart(sure)
-            silent |= apart[effects.place[host]]
+            cut_from, _ = effects.cut_links(sure)
+            silent |= cut_from[effects.position[host]]
         return self.quorum(self.voters & (~silent | effects.down[host])) is not None
 
-    def connected_quorum(self, possible: int, fit: int) -> bool:
-        """Whether fit voters that surely hear each other, directly or through others of them, hold a quorum."""
-        if self.quorum(self.voters & fit) is None:
+    def connected_quorum(self, possible: int, healthy: int) -> bool:
+        """Whether a quorum of `healthy` voters is connected, directly or through each other, despite `possible`
+        effects.
+        """
+        if self.quorum(self.voters & healthy) is None:
             return False
-        apart, _ = self.effects.apart(possible, degraded=True)
-        return any(self.quorum(group) is not None for group in _groups(self.voters & fit, apart))
+        cut_from, _ = self.effects.cut_links(possible, degraded=True)
+        return any(self.quorum(group) is not None for group in _components(self.voters & healthy, cut_from))
 
     def quorum(self, hosts: int) -> frozenset[str] | None:
-        """These hosts by name, or None if they hold no quorum."""
+        """Returns the names of `hosts`, or None if they are not a quorum."""
         if hosts not in self._quorums:
-            if len(self._quorums) > REMEMBERED_MAX:
+            if len(self._quorums) > MEMO_MAX:
                 self._quorums.clear()
-            names = frozenset(self.effects.hosts_down(hosts))
+            names = frozenset(self.effects.hosts_in(hosts))
             self._quorums[hosts] = names if self.quorums.is_quorum(map(self.run.sid, names)) else None
         return self._quorums[hosts]
 
 
-def _groups(hosts: int, apart: list[int]) -> Iterator[int]:
-    """Divides `hosts` into the groups whose members can talk, directly or through each other, and with nobody else.
-
-    `apart`: for each host by its place, the hosts that it cannot talk with.
-    """
+def _components(hosts: int, cut_from: list[int]) -> Iterator[int]:
+    """Yields the connected components of `hosts`.  `cut_from` has, by host position, the hosts that it cannot reach."""
     while hosts:
-        group = new = hosts & -hosts
-        while new and group != hosts:
-            place = new.bit_length() - 1
-            near = hosts & ~apart[place] & ~group
-            new = new & ~(1 << place) | near
-            group |= near
+        group = frontier = hosts & -hosts
+        while frontier and group != hosts:
+            position = frontier.bit_length() - 1
+            neighbors = hosts & ~cut_from[position] & ~group
+            frontier = frontier & ~(1 << position) | neighbors
+            group |= neighbors
         hosts &= ~group
         yield group

@@ -1,6 +1,6 @@
-"""Turns the values of ops into the types of `checker.schema`.
+"""Validates the values of ops, and converts them to the types of `checker.schema`.
 
-`parse_value(op, run)` refuses a value that makes no sense, so no promise meets half a value:
+`parse_value` rejects a malformed value, so no promise has to handle one (docs/history.md, "Malformed histories"):
 
 >>> from onethrone.checker.schema import EnsembleSettings
 >>> run = RunOp(ensemble={"n1": ServerEntry(1)}, settings=EnsembleSettings(2000, 10, 5))
@@ -20,21 +20,20 @@ from typing import Any
 import msgspec
 
 from onethrone.checker import catalog
-from onethrone.checker.effects import EffectProblem
+from onethrone.checker.effects import InvalidEffect
 from onethrone.checker.history import Op, Process
 from onethrone.checker.schema import (
     BOUND_MAX_S,
-    FOR_REPORTS,
-    NO_HOSTS,
+    RESERVED_NAMES,
     SCHEMA,
+    UNSORTED_REPORTS,
     End,
     FaultOp,
     GroupOp,
     Healed,
     InvalidValue,
-    OnDisk,
+    LeaderEvidence,
     Phase,
-    Proof,
     Recovered,
     RunOp,
     ServerEntry,
@@ -43,69 +42,79 @@ from onethrone.checker.schema import (
     State,
     StatusAnswer,
     Stopped,
+    Stored,
 )
 
-_of_controller: dict[str, type[msgspec.Struct]] = {"run": RunOp, "phase": Phase, "group": GroupOp, "end": End}
-_of_server: dict[str, type[msgspec.Struct]] = {
+_CONTROLLER_OPS: dict[str, type[msgspec.Struct]] = {"run": RunOp, "phase": Phase, "group": GroupOp, "end": End}
+_SERVER_OPS: dict[str, type[msgspec.Struct]] = {
     "state": State,
     "started": Started,
     "stopped": Stopped,
-    "stored": OnDisk,
+    "stored": Stored,
     "healed": Healed,
     "starved": Starved,
     "recovered": Recovered,
 }
 
-_SPEAKERS = {
+_SENDERS = {
     "a client, which is a number": frozenset({"create", "read", "read-all"}),
-    "the controller": frozenset(_of_controller),
-    "a host of the run's ensemble": FOR_REPORTS.union(_of_server),
+    "the controller": frozenset(_CONTROLLER_OPS),
+    "a host of the run's ensemble": UNSORTED_REPORTS.union(_SERVER_OPS),
 }
-"""Who alone says which `f`; the nemesis says what it likes."""
-_speaker_of = {f: speaker for speaker, said in _SPEAKERS.items() for f in said}
+"""Which process may send which `f`.  The nemesis may use any."""
+_SENDER_OF = {f: sender for sender, names in _SENDERS.items() for f in names}
 
 
-def check_unknown(op: Op) -> None:
-    """Raises ValueProblem for an op that `typed` or a promise of clients does not know, if another process says its
-    `f`: to pass over it would make a report vanish over a slip in `process`."""
-    speaker = _speaker_of.get(op.f)
-    if speaker is not None:
-        problem = InvalidValue(f"{op.process!r} reports {op.f!r}, but it is not {speaker}")
-        problem.index = op.index
-        raise problem
+def check_process(op: Op) -> None:
+    """Checks that an unrecognized op does not use the `f` of another kind of process.
+
+    Ignoring such an op would let a typo in `process` hide a report.
+
+    Raises:
+        InvalidValue: Its `f` belongs to clients, the controller or servers.
+    """
+    sender = _SENDER_OF.get(op.f)
+    if sender is not None:
+        error = InvalidValue(f"{op.process!r} reports {op.f!r}, but it is not {sender}")
+        error.index = op.index
+        raise error
 
 
 def parse_value(op: Op, run: RunOp | None) -> bool:
-    """Puts the typed value into `op.value`.  Returns False for an `f` that is not known here.  Raises ValueProblem."""
+    """Replaces `op.value` with its typed form from `checker.schema`.
+
+    Args:
+        op: An op of the controller, the nemesis or a server, with its value as decoded from JSON.
+        run: The parsed value of the history's first op; None while parsing that op.  A `group` op adds to its groups.
+
+    Returns:
+        False if the schema has no type for the op.  The value is then unchanged.
+
+    Raises:
+        InvalidValue: The value is malformed, or contradicts `run`.
+    """
     process: Any = op.process
     f = op.f
-    server = run.ensemble.get(process) if run is not None else None
-    if server is not None:
-        kind = _of_server.get(f)
+    from_server = run is not None and process in run.ensemble
+    if from_server:
+        kind = _SERVER_OPS.get(f)
     elif process == "nemesis":
         kind = FaultOp
     else:
-        kind = _of_controller.get(f) if process == "controller" else None
+        kind = _CONTROLLER_OPS.get(f) if process == "controller" else None
     if kind is None:
-        if not isinstance(process, int) and (server is None or f not in FOR_REPORTS):
-            check_unknown(op)
-        if f == "status" and run is not None and server is not None:
+        if not isinstance(process, int) and not (from_server and f in UNSORTED_REPORTS):
+            check_process(op)
+        if f == "status" and run is not None and from_server:
             _check_status(op, run)
         return False
     if kind is not FaultOp and op.type != "info":
         raise InvalidValue(f"{f!r} is a plain report, whose type is 'info', not {op.type!r}")
     try:
-        value: Any = _state(op.value) if kind is State else _convert(op.value, kind)
+        value: Any = _convert_state(op.value) if kind is State else _convert(op.value, kind)
     except msgspec.ValidationError as error:
         raise InvalidValue(f"the value of {f!r} is not right: {error}") from None
-    if kind is FaultOp and run is not None:
-        _compact(value, f, run)
-    elif kind is RunOp:
-        _check_run(value)
-    elif run is None:
-        raise InvalidValue('the first op has to be "run", by the process "controller"')
-    else:
-        _check(process, value, run)
+    _check(op, value, run)
     op.value = value
     return True
 
@@ -119,34 +128,40 @@ def _check_status(op: Op, run: RunOp) -> None:
         raise InvalidValue(f"the value of 'status' is not right: {error}") from None
 
 
-def _check(process: Process, value: Any, run: RunOp) -> None:
+def _check(op: Op, value: Any, run: RunOp | None) -> None:
     kind = type(value)
-    if kind is State or kind is Started or kind is OnDisk:
-        _check_server(process, value, run.ensemble[str(process)])
-    if kind is State or kind is OnDisk:
-        _check_group(value.group, run)
+    if kind is RunOp:
+        _check_run(value)
+    elif run is None:
+        raise InvalidValue('the first op has to be "run", by the process "controller"')
+    elif kind is FaultOp:
+        _compact_fault(value, op.f, run)
     elif kind is GroupOp:
         _add_group(value, run)
+    elif kind is State or kind is Started or kind is Stored:
+        _check_server(op.process, value, run.ensemble[str(op.process)])
+        if kind is not Started:
+            _check_group(value.group, run)
 
 
-class UsualReports:
-    """The short way to a typed value, for nearly all that servers report: a `state` or `stored` with nothing odd."""
+class FastParser:
+    """A fast path for `parse_value` that handles the bulk of server reports: well-formed `state` and `stored` ops."""
 
     def __init__(self, run: RunOp) -> None:
         self._sids: dict[Process, object] = {host: server.sid for host, server in run.ensemble.items()}
         self._in_groups = run.groups is not None
         self.groups: dict[str, str] = {}
-        """The name of each group so far, by itself: the ops that wait for their order share one copy of it."""
+        """The interned name of each group so far, so that buffered ops share one copy."""
 
-    def typed(self, op: Op) -> bool:
-        """Whether the op has a typed value now.  If not, the function `typed` knows better, or says what is wrong."""
+    def parse(self, op: Op) -> bool:
+        """Parses the op's value if it can.  Returns False if the op needs `parse_value`, which also reports errors."""
         f, sid = op.f, self._sids.get(op.process)
         if sid is None or (f != "state" and f != "stored") or op.type != "info":  # noqa: PLR1714 - faster
             return False
         value = op.value
-        if type(value) is not State and type(value) is not OnDisk:
+        if type(value) is not State and type(value) is not Stored:
             try:
-                op.value = value = _usual(value, _of_server[f])
+                op.value = value = _convert_fast(value, _SERVER_OPS[f])
             except msgspec.ValidationError:
                 return False
         if f == "state":
@@ -163,48 +178,52 @@ class UsualReports:
         return value.sid == sid or value.sid is None
 
 
-def _usual(value: Any, kind: type[msgspec.Struct]) -> Any:
-    """Only evidence has sids in quotes, and to name an option takes a quarter of the time.  Raises ValidationError."""
+def _convert_fast(value: Any, kind: type[msgspec.Struct]) -> Any:
+    """Passes `str_keys` only for evidence, which quotes its sids: the option costs a quarter of the time."""
     if isinstance(value, dict) and value.get("evidence"):
         return msgspec.convert(value, kind, str_keys=True)
     return msgspec.convert(value, kind)
 
 
-def _state(value: Any) -> Any:
-    """`value` as a State, in whichever way it writes its evidence.  Raises msgspec.ValidationError, ValueProblem."""
-    if isinstance(value, dict) and isinstance(shown := value.get("evidence"), dict):
-        value = value | {"evidence": _proof(shown) if value.get("role") == "LEADING" else None}
+def _convert_state(value: Any) -> Any:
+    """Converts a `state`, whichever form its evidence has."""
+    if isinstance(value, dict) and isinstance(evidence := value.get("evidence"), dict):
+        value = value | {"evidence": _convert_evidence(evidence) if value.get("role") == "LEADING" else None}
     return _convert(value, State)
 
 
-def _proof(shown: dict[str, Any]) -> Proof:
-    sids = {kind: _sids(kind, shown.get(kind)) for kind in ("votes", "epoch_acks", "newleader_acks")}
+def _convert_evidence(evidence: dict[str, Any]) -> LeaderEvidence:
+    sids = {kind: _sids(kind, evidence.get(kind)) for kind in ("votes", "epoch_acks", "newleader_acks")}
     if isinstance(votes := sids["votes"], dict):
         sids["votes"] = {sid: vote if isinstance(vote, dict) else {} for sid, vote in votes.items()}
-    return msgspec.convert(shown | sids, Proof)
+    return msgspec.convert(evidence | sids, LeaderEvidence)
 
 
-def _sids(kind: str, shown: Any) -> list[int] | dict[int, Any] | None:
-    """The same with numbers for sids, which may stand in quotes."""
-    if shown is None:
+def _sids(kind: str, evidence: Any) -> list[int] | dict[int, Any] | None:
+    """Converts the sids in one kind of evidence, which may be quoted, to numbers."""
+    if evidence is None:
         return None
-    if not isinstance(shown, list | dict):
-        raise InvalidValue(f"evidence.{kind} has to be a list of sids, or an object by sid, not {shown!r}")
-    for sid in shown:
+    if not isinstance(evidence, list | dict):
+        raise InvalidValue(f"evidence.{kind} has to be a list of sids, or an object by sid, not {evidence!r}")
+    for sid in evidence:
         if type(sid) is not int and not (isinstance(sid, str) and re.fullmatch("-?[0-9]{1,4300}", sid)):
             raise InvalidValue(f"evidence.{kind}: {sid!r} is not a sid")
-    return [int(sid) for sid in shown] if isinstance(shown, list) else {int(sid): said for sid, said in shown.items()}
+    return (
+        [int(sid) for sid in evidence]
+        if isinstance(evidence, list)
+        else {int(sid): item for sid, item in evidence.items()}
+    )
 
 
 def _convert(value: Any, kind: type[msgspec.Struct]) -> msgspec.Struct:
-    """`value` as a `kind`.  Raises msgspec.ValidationError."""
+    """Converts `value` to `kind`.  Raises msgspec.ValidationError."""
     if value is None:
         value = {}
     try:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError:
         if isinstance(value, dict) and None in value.values():  # a field that is null is absent
-            return msgspec.convert({name: said for name, said in value.items() if said is not None}, kind)
+            return msgspec.convert({name: item for name, item in value.items() if item is not None}, kind)
         raise
 
 
@@ -217,7 +236,14 @@ def _check_run(run: RunOp) -> None:
             raise InvalidValue(f"unjudged: {name!r} is not a promise; they are {', '.join(catalog.PROMISE_NAMES)}")
     for group, members in (run.groups or {}).items():
         _check_members(group, members, run)
-    for host in NO_HOSTS:
+    _check_ensemble(run)
+    _check_quorum(run)
+    if run.bounds.convergence_s is None or run.bounds.stepping_down_s is None:
+        _check_settings(run)
+
+
+def _check_ensemble(run: RunOp) -> None:
+    for host in RESERVED_NAMES:
         if host in run.ensemble:
             raise InvalidValue(f"ensemble: no host may be called {host!r}, which is a process of every run")
     sids = [server.sid for server in run.ensemble.values()]
@@ -225,9 +251,10 @@ def _check_run(run: RunOp) -> None:
         raise InvalidValue("two servers of the ensemble have the same sid")
     if not run.voters:
         raise InvalidValue("the ensemble has no participant")
-    _check_quorum(run)
-    if run.bounds.convergence_s is not None and run.bounds.stepping_down_s is not None:
-        return
+
+
+def _check_settings(run: RunOp) -> None:
+    """Checks the settings from which a missing bound is derived."""
     for name, value in (("tick_ms", run.settings.tick_ms), ("init_limit", run.settings.init_limit),
                         ("sync_limit", run.settings.sync_limit)):  # fmt: skip
         if value <= 0:
@@ -238,19 +265,19 @@ def _check_run(run: RunOp) -> None:
 
 
 def _check_members(group: str, members: list[str], run: RunOp) -> None:
-    strangers = [host for host in members if host not in run.ensemble]
-    if strangers or not members:
-        who = f"{strangers[0]!r} is not a host of the run's ensemble" if strangers else "it has no members"
-        raise InvalidValue(f"group {group!r}: {who}")
+    outsiders = [host for host in members if host not in run.ensemble]
+    if outsiders or not members:
+        problem = f"{outsiders[0]!r} is not a host of the run's ensemble" if outsiders else "it has no members"
+        raise InvalidValue(f"group {group!r}: {problem}")
 
 
-def _add_group(made: GroupOp, run: RunOp) -> None:
+def _add_group(group_op: GroupOp, run: RunOp) -> None:
     if run.groups is None:
         raise InvalidValue('"group": the run op has no "groups"; {} says that they are made later')
-    if made.group in run.groups:
-        raise InvalidValue(f"group {made.group!r} is there already")
-    _check_members(made.group, made.members, run)
-    run.groups[made.group] = made.members
+    if group_op.group in run.groups:
+        raise InvalidValue(f"group {group_op.group!r} is there already")
+    _check_members(group_op.group, group_op.members, run)
+    run.groups[group_op.group] = group_op.members
 
 
 def _check_group(group: str | None, run: RunOp) -> None:
@@ -273,29 +300,29 @@ def _check_quorum(run: RunOp) -> None:
             raise InvalidValue("quorum.weights: all are 0, so there is no quorum; give some participant a weight")
 
 
-def _check_server(host: Process, value: State | Started | OnDisk, server: ServerEntry) -> None:
+def _check_server(host: Process, value: State | Started | Stored, server: ServerEntry) -> None:
     if value.sid is not None and value.sid != server.sid:
         raise InvalidValue(f"{host} has sid {server.sid} in the run's ensemble, not {value.sid}")
     if type(value) is State:
         if value.role != "LEADING":
             value.evidence = None
         if value.established and (value.role != "LEADING" or value.epoch is None):
-            raise InvalidValue('"established" is said of a leader, and with its "epoch"')
+            raise InvalidValue('"established" is item of a leader, and with its "epoch"')
 
 
-def _compact(fault: FaultOp, f: str, run: RunOp) -> None:
-    """Keeps its effects as a set, in the place of effects and evidence."""
-    listed, fault.listed = fault.effects, fault.effects is not None
-    fault.shown = bool(fault.evidence)
+def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:
+    """Replaces the op's effects with a bit set, and its evidence with a flag."""
+    effects, fault.has_effects = fault.effects, fault.effects is not None
+    fault.has_evidence = bool(fault.evidence)
     fault.effects = fault.evidence = None
     if fault.step == "stop":
         return
-    if listed is None:
-        fault.after = run.effects.unknown(f)
+    if effects is None:
+        fault.effects_after = run.effects.unknown(f)
         return
     if fault.runs_ordinarily:
-        listed = [{kind: what for kind, what in effect.items() if kind != "clock"} for effect in listed]
+        effects = [{kind: targets for kind, targets in effect.items() if kind != "clock"} for effect in effects]
     try:
-        fault.after = run.effects.of(listed)
-    except EffectProblem as problem:
-        raise InvalidValue(f"the value of {f!r} is not right: effects: {problem}") from None
+        fault.effects_after = run.effects.parse(effects)
+    except InvalidEffect as error:
+        raise InvalidValue(f"the value of {f!r} is not right: effects: {error}") from None

@@ -1,4 +1,4 @@
-"""What a quorum is, written for the checkers alone: they must not share a mistake with the server that they check.
+"""Quorums, implemented separately for the checkers, so that they cannot share a bug with the server under test.
 
 Majority: more than half of the voters.  Hierarchical (ZooKeeper's QuorumHierarchical): every voter is in one group and
 has a weight; a group agrees when members with more than half of its weight do; a quorum is more than half of the groups
@@ -16,7 +16,13 @@ from collections.abc import Collection, Iterable, Mapping
 
 
 class Quorum:
-    """The quorums of an ensemble.  `voters`: sids of the participants; `weights`: by sid, 1 where it is silent."""
+    """The quorum rule of an ensemble.
+
+    Args:
+        voters: The sids of the participants.
+        groups: For a hierarchical quorum, the sids of each group.  Empty for a majority.
+        weights: Sid -> weight.  The default weight is 1.
+    """
 
     def __init__(
         self,
@@ -29,32 +35,32 @@ class Quorum:
         self.weights = dict(weights or {})
 
     def is_quorum(self, sids: Iterable[int]) -> bool:
-        """Whether `sids` (strangers, observers and repetitions among them count nothing) hold a quorum."""
+        """Whether `sids` contain a quorum.  Duplicates, observers and unknown sids do not count."""
         present = self.voters.intersection(sids)
         if not self.groups:
             return 2 * len(present) > len(self.voters)
-        weighty = [group for group in self.groups if self._weight(group) > 0]
-        agreed = [group for group in weighty if 2 * self._weight(group & present) > self._weight(group)]
-        return 2 * len(agreed) > len(weighty)
+        weighted = [group for group in self.groups if self._weight(group) > 0]
+        agreed = [group for group in weighted if 2 * self._weight(group & present) > self._weight(group)]
+        return 2 * len(agreed) > len(weighted)
 
     def tolerated_failures(self) -> int:
-        """How many voters, whichever they are, may be missing while the rest holds a quorum.
+        """Returns how many voters may fail, no matter which, while the rest still form a quorum.
 
-        Groups make it fewer than a minority: the cheapest way to the end of all quorums is half of the groups, in each
-        the heaviest members, until those that are left are no more than half of its weight.
+        With groups this can be less than a minority.  The cheapest way to prevent every quorum is to break half of the
+        groups, each by removing its heaviest members until no more than half of its weight remains.
         """
         if not self.groups:
             return (len(self.voters) - 1) // 2
-        costs = sorted(self._to_break(group) for group in self.groups if self._weight(group) > 0)
+        costs = sorted(self._failures_to_break(group) for group in self.groups if self._weight(group) > 0)
         return sum(costs[: (len(costs) + 1) // 2]) - 1
 
-    def _to_break(self, group: Collection[int]) -> int:
-        total = left = self._weight(group)
+    def _failures_to_break(self, group: Collection[int]) -> int:
+        total = remaining = self._weight(group)
         lost = 0
         for weight in sorted((self.weights.get(sid, 1) for sid in group), reverse=True):
-            if 2 * left <= total:
+            if 2 * remaining <= total:
                 break
-            left -= weight
+            remaining -= weight
             lost += 1
         return lost
 

@@ -1,4 +1,4 @@
-"""What the servers themselves reported as wrong: counted and shown, never judged.
+"""Errors that the servers reported themselves, in ops with `f` "complaint".  They are shown, and never judged.
 
 >>> errors = ReportedErrors()
 >>> for host, count in (("n1", 1), ("n2", 1), ("n2", 228)):
@@ -6,7 +6,7 @@
 >>> errors.add(Op(9, 1_600_000_000, "n1", "info", "complaint", {"signature": "digest mismatch", "line": "First ..."}))
 >>> errors.summary()
 'The servers themselves reported 230 writes out of order and 1 digest mismatch.'
->>> errors.found[0].hosts, errors.found[1].line
+>>> errors.errors[0].hosts, errors.errors[1].line
 (['n1', 'n2'], 'First ...')
 """
 
@@ -20,7 +20,7 @@ from onethrone.checker.history.op import Op
 from onethrone.checker.plural import plural
 
 KINDS_MAX = 1000
-"""Maximum number of signatures that are told apart; the others count as one."""
+"""Maximum number of signatures that are counted separately; the others count as one."""
 NAMED_MAX = 5
 """Maximum number of signatures in the summary."""
 _OTHERS = "error of another kind"
@@ -29,7 +29,7 @@ _NOUN = re.compile(r"[^:]*?(?= (?:above|in|of|on|out|with) |$)")
 
 
 class ReportedError(msgspec.Struct):
-    """One kind of trouble that servers reported."""
+    """All occurrences of one error, identified by its signature."""
 
     signature: str
     count: int
@@ -37,21 +37,22 @@ class ReportedError(msgspec.Struct):
     first: int
     """The index of the first op."""
     time: int
-    """Of the first op, in nanoseconds of the run."""
+    """The time of the first op, in nanoseconds of the run."""
     line: str
-    """What the server wrote then."""
+    """The log line of the first occurrence."""
 
     @property
     def words(self) -> str:
-        """How many there were of what: "3 digest mismatches"."""
+        """The count with the signature, such as "3 digest mismatches"."""
         return describe_count(self.count, self.signature)
 
 
 def describe_count(count: int, signature: str) -> str:
-    """
-    >>> in_words(1, "digest mismatch"), in_words(2, "digest mismatch"), in_words(2, "Exception in Learner.sync")
-    ('1 digest mismatch', '2 digest mismatches', '2 Exceptions in Learner.sync')
-    >>> in_words(2, "DataTree: this is odd")
+    """Returns a count with an error's signature in the right number.
+
+    >>> [describe_count(n, "digest mismatch") for n in (1, 2)], describe_count(2, "Exception in Learner.sync")
+    (['1 digest mismatch', '2 digest mismatches'], '2 Exceptions in Learner.sync')
+    >>> describe_count(2, "DataTree: this is odd")
     '2 times "DataTree: this is odd"'
     """
     noun = _NOUN.match(signature)
@@ -62,37 +63,38 @@ def describe_count(count: int, signature: str) -> str:
 
 
 class ReportedErrors:
-    """The ops `complaint` of a history."""
+    """Counts the reported errors of a history by signature."""
 
     def __init__(self) -> None:
         self._by_signature: dict[str, ReportedError] = {}
 
     @property
-    def found(self) -> list[ReportedError]:
-        """In the order in which they first came: what came first may have caused the others."""
+    def errors(self) -> list[ReportedError]:
+        """In order of first occurrence, since the first may have caused the others."""
         return list(self._by_signature.values())
 
     def add(self, op: Op) -> None:
+        """Counts one `complaint` op.  A malformed value counts as one error without a signature."""
         value = op.value if isinstance(op.value, dict) else {}
         signature, line, count = value.get("signature"), value.get("line"), value.get("count")
         kind = signature if isinstance(signature, str) and signature else "error without a signature"
         if kind not in self._by_signature and len(self._by_signature) >= KINDS_MAX:
             kind = _OTHERS
-        one = self._by_signature.get(kind)
-        if one is None:
+        error = self._by_signature.get(kind)
+        if error is None:
             text = line if isinstance(line, str) else ""
-            one = self._by_signature[kind] = ReportedError(kind, 0, [], op.index, op.time, text)
-        one.count += count if type(count) is int and count > 0 else 1
-        if str(op.process) not in one.hosts:
-            one.hosts.append(str(op.process))
+            error = self._by_signature[kind] = ReportedError(kind, 0, [], op.index, op.time, text)
+        error.count += count if type(count) is int and count > 0 else 1
+        if str(op.process) not in error.hosts:
+            error.hosts.append(str(op.process))
 
     def summary(self) -> str:
-        """One sentence, or nothing if there are none."""
-        found = self.found
-        if not found:
+        """Returns one sentence that lists the errors, or "" if there are none."""
+        errors = self.errors
+        if not errors:
             return ""
-        named = [one.words for one in found[:NAMED_MAX]]
-        if len(found) > NAMED_MAX:
-            named.append(f"{plural(len(found) - NAMED_MAX, 'more kind')} of errors")
-        first = ", ".join(named[:-1])
-        return f"The servers themselves reported {first}{' and ' if first else ''}{named[-1]}."
+        phrases = [error.words for error in errors[:NAMED_MAX]]
+        if len(errors) > NAMED_MAX:
+            phrases.append(f"{plural(len(errors) - NAMED_MAX, 'more kind')} of errors")
+        first = ", ".join(phrases[:-1])
+        return f"The servers themselves reported {first}{' and ' if first else ''}{phrases[-1]}."

@@ -1,50 +1,55 @@
-"""What every promise has in common: it says which ops it needs, is fed those alone, and ends with a result."""
+"""What a promise reports: violations, reasons for an unknown verdict, and the result that holds both.
+
+The three outcomes are Jepsen's: `True`, `False` and "unknown" (`jepsen.checker`).  docs/history.md lists the codes of
+violations ("What must hold") and of reasons ("The verdict").
+"""
 
 from __future__ import annotations
 
-from typing import Any, Literal, Protocol, TypeGuard
+from typing import Any, Literal
 
 import msgspec
 
 from onethrone.checker.catalog import CODES, Severity
-from onethrone.checker.history import Op
 
 Valid = bool | Literal["unknown"]
+"""A verdict: True (valid), False (invalid) or "unknown"."""
 
 NOT_TESTED = "not-tested"
+"""The reason code of a promise that the run never exercised."""
 
 VIOLATIONS_MAX = 100
-"""Maximum number of violations kept for a promise; the others are counted.  A broken system may break it thousands of
-times."""
+"""Maximum number of violations listed for a promise.  The rest are only counted."""
 
 
 class Violation(msgspec.Struct, omit_defaults=True):
-    """One violation of a promise, with everything that proves it."""
+    """One violation of a promise, with the ops that prove it."""
 
     promise: str
     message: str
+    """For people.  Programs use `code` and `numbers`."""
     ops: list[int]
     """Indexes of the ops that prove it."""
     servers: list[str]
     faults: list[dict[str, Any]]
-    """The faults in force then: {"fault", "f", "hosts", "surely"}."""
+    """The faults that may have been active then, each as {"fault": name, "f": kind, "hosts": [...], "surely": bool}."""
     time: int
-    """When the promise broke, in nanoseconds of the run; of liveness, when the bound ran out."""
+    """When the promise broke, in nanoseconds of the run.  For a liveness promise, when the bound expired."""
     since: int | None = None
-    """Of liveness, when the bound began to run, in nanoseconds of the run."""
+    """For a liveness promise, when the wait began, in nanoseconds of the run."""
     until: int | None = None
-    """Of liveness, until when what was due is known not to have happened, in nanoseconds of the run."""
+    """For a liveness promise, until when the wait is known to have lasted, in nanoseconds of the run."""
     code: str = ""
     """A key of `checker.catalog.CODES`; empty in older results."""
     severity: Severity | None = None
     group: str | None = None
     """None in a run without groups, and for a promise of the whole run."""
     numbers: dict[str, int | float] = {}
-    """The figures of the message by name, such as `epoch`, `lost` or `duration_s`."""
+    """The numbers in the message by name, such as `epoch`, `lost` or `duration_s`."""
 
 
 class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Why a promise, or a whole run, is unknown.  docs/history.md lists the codes."""
+    """Why a promise, or a whole run, is unknown (docs/history.md, "The verdict", lists the codes)."""
 
     code: str
     message: str
@@ -55,7 +60,7 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Result(msgspec.Struct):
-    """The result of one promise."""
+    """The outcome of one promise over one history."""
 
     name: str
     valid: Valid
@@ -65,10 +70,11 @@ class Result(msgspec.Struct):
     unknown: list[Reason] = []
     """Why it is unknown, or not judged."""
     stats: dict[str, Any] = {}
+    """What the promise counted and measured.  Keys that end in `_s` are seconds."""
     judged: bool = True
-    """False: it is reported only, and has no part in the verdict."""
+    """False if the result is only shown, and does not count toward the verdict."""
     tested: bool = True
-    """False: the run never put the promise to the test, so it neither held nor broke."""
+    """False if the run never exercised the promise, so that it neither held nor broke."""
 
     @property
     def reasons(self) -> list[str]:
@@ -77,7 +83,7 @@ class Result(msgspec.Struct):
 
     @property
     def decides(self) -> bool:
-        """Whether it has a part in the verdict.  That a promise was not tested has none, except for `convergence`."""
+        """Whether the result counts toward the verdict.  An untested promise does not, except for `convergence`."""
         merely_untested = not self.tested and all(reason.code == NOT_TESTED for reason in self.unknown)
         return self.judged and (not merely_untested or self.name == "convergence")
 
@@ -92,51 +98,16 @@ class Result(msgspec.Struct):
 
     @property
     def violation_count(self) -> int:
+        """The number of violations, listed or not."""
         return len(self.violations) + self.more_violations
 
 
-EVERY_STATE, OF_LEADERS, OF_MEMORY, OF_THE_WORLD = "every", "of leaders", "of memory", "of the world"
-"""Which `state` reports concern a promise: `checker.dispatch` says what each means."""
-
-
-class Promise(Protocol):
-    """The judge of one promise over one history.
-
-    What it is fed: all but one are `OfReports`; that one is about clients (`checker.promises.durability`).
-    """
-
-    name: str
-
-    def finish(self) -> Result:
-        """How the promise fared.  To be called once, after the last op."""
-
-
-class OfReports(Promise, Protocol):
-    """A promise about what servers, nemesis and controller report, in the order in which it happened.
-
-    It reads the world (`checker.cluster_state`), which has taken each op before the promise does.
-    """
-
-    takes: tuple[type, ...]
-    """The types of values whose ops it needs; `vocabulary.EVERY` for a promise that looks at the time."""
-    states: str
-    """Which of the states among them."""
-
-    def feed(self, op: Op) -> None:
-        """Takes the next op, with a typed value."""
-
-
-def of_reports(promise: Promise) -> TypeGuard[OfReports]:
-    """By one member: `isinstance` of a protocol looks at all of them, which costs half a millisecond a history."""
-    return hasattr(promise, "takes")
-
-
 class Violations:
-    """The violations of one promise: the first hundred kept, all counted."""
+    """Collects the violations of the promise named `promise`.  Lists the first `VIOLATIONS_MAX`, and counts all."""
 
     def __init__(self, promise: str) -> None:
         self.promise = promise
-        self.kept: list[Violation] = []
+        self.listed: list[Violation] = []
         self.count = 0
 
     def add(
@@ -150,36 +121,56 @@ class Violations:
         span: tuple[int, int] | tuple[None, None] = (None, None),
         **numbers: int | float | None,
     ) -> None:
-        """`span`: the violation's `since` and `until`.  `numbers`: its figures; one that is None is left out."""
+        """Records a violation.
+
+        Args:
+            code: A key of `checker.catalog.CODES`.
+            message: What happened, for people.
+            ops: Indexes of the ops that prove it.
+            servers: The hosts involved.
+            faults: The faults that may have been active, from `ClusterState.active_faults`.
+            time: When the promise broke, in nanoseconds of the run.
+            span: For a liveness promise, the start and end of the wait, in nanoseconds of the run.
+            **numbers: The numbers in the message.  Those that are None are left out.
+
+        Raises:
+            KeyError: The code is not in the catalog.
+        """
         self.count += 1
-        if len(self.kept) < VIOLATIONS_MAX:
+        if len(self.listed) < VIOLATIONS_MAX:
             violation = Violation(self.promise, message, sorted(set(ops)), sorted(set(servers)), faults, time, *span)
             violation.code, violation.severity = code, CODES[code].severity
             violation.numbers = {name: number for name, number in numbers.items() if number is not None}
-            self.kept.append(violation)
+            self.listed.append(violation)
 
     def result(self, stats: dict[str, Any], reasons: list[Reason] | None = None, untested: str = "") -> Result:
-        """Invalid with any violation, else unknown with any reason, else valid.
+        """Builds the promise's result.
 
-        `untested`: why the run never put the promise to the test; empty if it did.
+        Args:
+            stats: What the promise counted and measured.
+            reasons: Why the promise cannot be called valid.
+            untested: Why the run never exercised the promise; empty if it did.
+
+        Returns:
+            Invalid if there is a violation, otherwise unknown if there is a reason, otherwise valid.
         """
         reasons = [*(reasons or []), *([Reason(NOT_TESTED, untested)] if untested and not self.count else [])]
         valid: Valid = False if self.count else "unknown" if reasons else True
         tested = bool(self.count or not untested)
-        return Result(self.promise, valid, self.kept, self.count - len(self.kept), reasons, stats, tested=tested)
+        return Result(self.promise, valid, self.listed, self.count - len(self.listed), reasons, stats, tested=tested)
 
 
 def withdrawn(violation: Violation, cause: Reason) -> Reason:
-    """The reason that takes the place of a violation which `cause` puts in doubt."""
+    """Returns the reason that replaces a violation which `cause` puts in doubt.  It has the code of `cause`."""
     message = f"not held against it, since {cause.message}: {violation.message}"
     return Reason(cause.code, message, tuple(violation.servers))
 
 
-def unreported(promise: str, reason: str) -> Result:
-    """The result of a promise about what few systems report, in a run in which nothing of it was: it is not judged."""
+def not_reported(promise: str, reason: str) -> Result:
+    """Returns the unjudged result of a promise whose data the system did not report.  `reason` says what is missing."""
     return Result(promise, "unknown", unknown=[Reason("not-reported", reason)], judged=False)
 
 
 def seconds(ns: int) -> float:
-    """Nanoseconds as seconds, to the millisecond: what results and messages give."""
+    """Converts nanoseconds to seconds, rounded to the millisecond, as results and messages give them."""
     return round(ns / 1e9, 3)

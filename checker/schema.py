@@ -1,6 +1,6 @@
-"""The values of ops, as types: the tables of `docs/history.md` in Python.
+"""The values of ops as types: the tables of docs/history.md in Python.
 
-`checker.parsing` turns the values of a file into them.  Fields that are not named here are for people and reports.
+`checker.parsing` converts the values in a file to these types.  The checkers ignore fields that are not named here.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from onethrone.checker.effects import Effects
 from onethrone.checker.quorums import Quorum
 
 SCHEMA = 1
+"""The version of the history format."""
 
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
 ServerPhase = Literal["election", "discovery", "synchronization", "broadcast"]
@@ -24,32 +25,32 @@ Bound = Annotated[float, msgspec.Meta(ge=0, le=BOUND_MAX_S)]
 """Seconds, at most 30 years: beyond that the nanoseconds of a violation leave 64 bits."""
 
 BOOT_S = 15.0
-"""The bound for booting in a history that states none."""
+"""The default for `Bounds.boot_s`."""
 DETECTION_S = 1.0
-"""The detection time in a history that states none, and has no settings to derive it from."""
+"""The default for `Bounds.detection_s`, if the run has no settings to derive it from."""
 
-NO_HOSTS = ("controller", "nemesis")
+RESERVED_NAMES = ("controller", "nemesis")
 """Names of processes that are not hosts."""
 
 
 class InvalidValue(Exception):
-    """The value of an op is not what its `f` requires; the message names the field."""
+    """An op's value does not match what its `f` requires.  The message names the field."""
 
     index = -1
-    """The index of the op, where a promise raised it: the op has left the hands of `checker.dispatch` by then."""
+    """The index of the op, if the error was raised for a client's op."""
 
 
 class ServerEntry(msgspec.Struct):
-    """A host's server in the ensemble."""
+    """One server of the ensemble.  Participants vote, and ZooKeeper's observers do not."""
 
     sid: int
     role: Literal["participant", "observer"] = "participant"
     system: str = ""
-    """What runs there, where the servers are not all of one system."""
+    """The server's system, in an ensemble that mixes several."""
 
 
 class QuorumRule(msgspec.Struct):
-    """`groups`: group name -> sids; `weights`: sid -> weight, 1 where none is given."""
+    """What counts as a quorum.  `groups` maps a name to sids, and `weights` a sid to its weight (default: 1)."""
 
     kind: Literal["majority", "hierarchical"]
     groups: dict[str, list[int]] = {}
@@ -57,7 +58,7 @@ class QuorumRule(msgspec.Struct):
 
 
 class EnsembleSettings(msgspec.Struct):
-    """What a bound is made of that the run does not state: limits in ticks, as in zoo.cfg.  0 is not stated."""
+    """The zoo.cfg settings from which missing bounds are derived.  Limits are in ticks; 0 means not stated."""
 
     tick_ms: Count = 0
     init_limit: Count = 0
@@ -77,7 +78,7 @@ class Bounds(msgspec.Struct):
 
 
 class RunOp(msgspec.Struct, dict=True):
-    """f `run`, the first op: what ran."""
+    """The value of `run`, the first op: the ensemble and its bounds (docs/history.md, "run")."""
 
     ensemble: dict[str, ServerEntry]
     settings: EnsembleSettings
@@ -89,21 +90,23 @@ class RunOp(msgspec.Struct, dict=True):
     groups: dict[str, list[str]] | None = None
     """Group -> its members; None: the run has one group, which has no name."""
     unjudged: list[str] = []
-    """Promises, by their names of today, that the system does not report enough for."""
+    """Promises that the system does not claim, or does not report enough data for."""
     lease_s: Bound | None = None
-    """The run gives a host up when it has heard nothing of it for two leases."""
+    """The run gives up on a host that has been silent for two leases."""
     complete_reports: bool | None = None
-    """False: a server may change its state without a report, so an accusation needs a second witness."""
+    """False if a server may change its state without a report.  Liveness violations are then cross-checked."""
     reports_from: str | None = None
-    """The patterns or the log layout that the reports come from, in words."""
+    """The patterns or the log layout that the reports come from, for messages."""
     schema: int = SCHEMA
 
     @property
     def boot_ns(self) -> int:
+        """The bound from a server's start to its first report, in nanoseconds."""
         return round((BOOT_S if self.bounds.boot_s is None else self.bounds.boot_s) * 1e9)
 
     @property
     def detection_ns(self) -> int:
+        """The shortest silence that can trip the system's failure detector, in nanoseconds."""
         if self.bounds.detection_s is not None:
             return round(self.bounds.detection_s * 1e9)
         return self.settings.sync_limit * self.settings.tick_ms * 1_000_000 or round(DETECTION_S * 1e9)
@@ -115,11 +118,15 @@ class RunOp(msgspec.Struct, dict=True):
 
     @cached_property
     def effects(self) -> Effects:
-        """What faults can do to the hosts."""
+        """The bit layout for fault effects on this ensemble."""
         return Effects(self.ensemble)
 
-    def of_group(self, group: str) -> RunOp:
-        """The run as the members of this group have it: they vote, by majority, and nobody else does."""
+    def for_group(self, group: str) -> RunOp:
+        """Returns the run as one group sees it: its members vote by majority, and all other servers are observers.
+
+        Raises:
+            KeyError: The run has no such group.
+        """
         members = (self.groups or {})[group]
         ensemble = {
             host: ServerEntry(server.sid, "participant" if host in members else "observer")
@@ -130,6 +137,11 @@ class RunOp(msgspec.Struct, dict=True):
         return run
 
     def sid(self, host: str) -> int:
+        """Returns the id of the host's server.
+
+        Raises:
+            KeyError: The host is not in the ensemble.
+        """
         return self.ensemble[host].sid
 
     def host(self, sid: int | None) -> str:
@@ -137,17 +149,18 @@ class RunOp(msgspec.Struct, dict=True):
         return next((h for h, s in self.ensemble.items() if s.sid == sid), f"server {sid}")
 
     def quorums(self) -> Quorum:
+        """Returns the ensemble's quorum rule."""
         weights = {int(sid): weight for sid, weight in self.quorum.weights.items()}
         groups = self.quorum.groups.values() if self.quorum.kind == "hierarchical" else ()
         return Quorum({self.sid(h) for h in self.voters}, groups, weights)
 
 
 PHASES_OF_0_1 = {"core": "majority", "all": "everyone"}
-"""The acts of the end as release 0.1 named them in its histories."""
+"""The names of the two recovery phases in histories of version 0.1, and their current names."""
 
 
 class Phase(msgspec.Struct):
-    """f `phase`: the run's own phase; `majority` and `everyone` are the two acts of its end."""
+    """The value of `phase`: the run enters a phase.  `majority` is majority recovery, `everyone` full recovery."""
 
     phase: Literal["calm", "storm", "majority", "everyone", "end", "core", "all"]
 
@@ -156,29 +169,29 @@ class Phase(msgspec.Struct):
 
 
 class Granted(msgspec.Struct, gc=False):
-    """The vote that makes a leader: the epoch that a server granted last, and the sid to which it did."""
+    """A server's binding vote: the last epoch that it granted, and to which sid.  In Raft, currentTerm and votedFor."""
 
     epoch: Count
     to: int | Literal["nobody"]
 
 
 class GroupOp(msgspec.Struct):
-    """f `group`: a group that was made while the run went on."""
+    """The value of `group`: a group was created during the run."""
 
     group: str
     members: list[str]
 
 
 class CastVote(msgspec.Struct, gc=False):
-    """What a leader says of one vote for it.  A field that is not as expected says nothing."""
+    """One vote in a leader's evidence.  A field of an unexpected type counts as unknown."""
 
     leader: Any = None
     round: Any = None
     state: Any = None
 
 
-class Proof(msgspec.Struct, gc=False):
-    """The `evidence` of a leader.  Sids are a list, or the keys of an object."""
+class LeaderEvidence(msgspec.Struct, gc=False):
+    """The `evidence` in a leader's report.  Sids are given as a list, or as the keys of an object."""
 
     votes: list[int] | dict[int, CastVote] | None = None
     epoch_acks: list[int] | dict[int, Any] | None = None
@@ -189,7 +202,7 @@ class Proof(msgspec.Struct, gc=False):
 
 
 class State(msgspec.Struct, gc=False, kw_only=True):
-    """f `state`: a server's state after a transition.  Null: the system does not report it.
+    """The value of `state`: a server's state after a transition (docs/history.md, "state").  None means not reported.
 
     The fields are nearly in the order in which servers write them, since msgspec finds the next field fastest.
     """
@@ -205,8 +218,8 @@ class State(msgspec.Struct, gc=False, kw_only=True):
     last_zxid: int | None = None
     epoch: Count | None = None
     established: bool | None = None
-    evidence: Proof | None = None
-    """A leader's; that of other servers is dropped, since ops that wait for their order fill the memory."""
+    evidence: LeaderEvidence | None = None
+    """Kept only for a leader, to save memory while ops wait to be sorted."""
     granted: Granted | None = None
 
     @property
@@ -215,13 +228,13 @@ class State(msgspec.Struct, gc=False, kw_only=True):
         return self.established is True and self.role == "LEADING"
 
     @property
-    def is_silent(self) -> bool:
-        """Whether it says LEADING, and nothing of whether its epoch was acknowledged."""
+    def may_be_established(self) -> bool:
+        """Whether it reports LEADING, and leaves open whether a quorum has acknowledged its epoch."""
         return self.role == "LEADING" and self.established is None and self.phase not in ("election", "discovery")
 
 
 class StatusAnswer(msgspec.Struct):
-    """f `status`: what a server answered when the controller asked it.  A second witness, and no report."""
+    """The value of `status`: a server's reply to a status request.  Only `checker.cross_check` uses it."""
 
     role: Role
     leader: int | None = None
@@ -230,7 +243,7 @@ class StatusAnswer(msgspec.Struct):
 
 
 class Started(msgspec.Struct):
-    """f `started`: the server's process runs."""
+    """The value of `started`: the server's process runs."""
 
     sid: int | None = None
     pid: int | None = None
@@ -239,14 +252,14 @@ class Started(msgspec.Struct):
 
 
 class Stopped(msgspec.Struct):
-    """f `stopped`: the server's process is gone."""
+    """The value of `stopped`: the server's process has exited."""
 
     how: str | None = None
     code: int | None = None
 
 
-class OnDisk(msgspec.Struct, gc=False):
-    """f `stored`: what the server's disk held when the host's injector read it."""
+class Stored(msgspec.Struct, gc=False):
+    """The value of `stored`: what the server's disk held when the host's injector read it."""
 
     sid: int | None = None
     group: str | None = None
@@ -256,26 +269,26 @@ class OnDisk(msgspec.Struct, gc=False):
 
 
 class Healed(msgspec.Struct):
-    """f `healed`: the injector undid faults by itself, without its controller.  Null: all of them."""
+    """The value of `healed`: the host's injector undid these faults on its own.  None means all of them."""
 
     faults: list[str] | None = None
 
 
 class Starved(msgspec.Struct):
-    """f `starved`: from now on the host's processes do not get the processor when they need it."""
+    """The value of `starved`: from now on, the host's processes are short of CPU time."""
 
     late_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)] | None = None
     stood_still: bool | None = None
 
 
 class Recovered(msgspec.Struct):
-    """f `recovered`: they get it again, and have had it for a while."""
+    """The value of `recovered`: the host is no longer short of CPU time."""
 
     longest_ns: Annotated[int, msgspec.Meta(ge=0, le=BOUND_MAX_S * 10**9)] | None = None
 
 
 class FaultOp(msgspec.Struct, gc=False):
-    """A nemesis op: a fault waits for an event, begins, changes (a flap's toggle) or ends."""
+    """The value of a nemesis op: a fault is armed, starts, changes or stops (docs/history.md, "Nemesis ops")."""
 
     fault: str
     step: Literal["arm", "start", "change", "stop"]
@@ -284,34 +297,33 @@ class FaultOp(msgspec.Struct, gc=False):
     runs_ordinarily: bool | None = None
     forgets: bool | None = None
     evidence: dict[str, Any] | None = None
-    after: int = msgspec.field(default=0, name="*after")
+    effects_after: int = msgspec.field(default=0, name="*after")
     """The fault's effects after this step, as a set of the run's `effects`."""
-    listed: bool = msgspec.field(default=False, name="*listed")
-    """The op listed its effects."""
-    shown: bool = msgspec.field(default=False, name="*shown")
-    """The op had evidence.  Effects and evidence themselves are not kept."""
+    has_effects: bool = msgspec.field(default=False, name="*listed")
+    """Whether the op listed its effects."""
+    has_evidence: bool = msgspec.field(default=False, name="*shown")
+    """Whether the op had evidence.  Parsing drops `effects` and `evidence` themselves."""
 
 
 class Stream(msgspec.Struct):
-    """The events that a host wrote, and those of them that arrived; null: nobody knows."""
+    """How many events a host wrote, and how many of them arrived.  None means unknown."""
 
     sent: Count | None = None
     received: Count | None = None
 
 
 class End(msgspec.Struct):
-    """f `end`, the last op: the run is over, and how many events came from each host."""
+    """The value of `end`, the last op: whether the run completed, and how many events came from each host."""
 
     complete: bool = True
     streams: dict[str, Stream] = {}
     reason: str | None = None
     hindered: dict[str, str] = {}
-    """Host -> what kept its server from taking part that is no fault of the run and none of the server."""
+    """Host -> a problem of the environment, such as a missing route, that kept its server from taking part."""
 
 
-EVERY: tuple[type, ...] = (Phase, End, State, Started, Stopped, OnDisk, Healed, Starved, Recovered, FaultOp)
-"""The types of the values of all ops but `run` and those of clients."""
+SORTED_TYPES: tuple[type, ...] = (Phase, End, State, Started, Stopped, Stored, Healed, Starved, Recovered, FaultOp)
+"""The value types of the ops that are sorted by time."""
 
-FOR_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status"})
-"""Ops of hosts that are not sorted: the toggles of a flapping link, what a server says is wrong, lines that could not
-be used (`checker.inconclusive` counts them), and the answers of `checker.cross_check`."""
+UNSORTED_REPORTS = frozenset({"toggle", "complaint", "unreadable", "status"})
+"""The `f` of host ops that change no state, and so are not sorted."""

@@ -1,7 +1,8 @@
-"""The verdict in sentences: what a person reads first, and what was odd."""
+"""The verdict in sentences: the summary that people read first, and notes on anything unusual."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -10,17 +11,17 @@ import msgspec
 from onethrone.checker.catalog import LIVENESS, MEASURED_ONLY, PROMISE_NAMES
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import History
-from onethrone.checker.inconclusive import Happened
+from onethrone.checker.inconclusive import RunFacts
 from onethrone.checker.plural import plural
 from onethrone.checker.results import Reason, Result, Valid, seconds
-from onethrone.checker.schema import FOR_REPORTS, Bound
+from onethrone.checker.schema import UNSORTED_REPORTS, Bound
 
 LABELS = {"longest_without_leader_s": "longest wait", "longest_leaderless_s": "longest without a leader"}
-"""The figures of `convergence` whose keys do not say what they are.  The first key is older than the second."""
+"""Labels for the statistics of `convergence` whose keys are misleading.  The keys are fixed by older results."""
 
 
 class LongestTimes(msgspec.Struct, frozen=True):
-    """The two figures of every summary, for one run or for many."""
+    """The two times that every summary gives, in seconds, for one run or for many."""
 
     leaderless_s: Bound = 0.0
     """The longest real time without a leader, whatever caused it."""
@@ -29,26 +30,27 @@ class LongestTimes(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, convergence: Result) -> LongestTimes:
+        """Reads the times from the result of `convergence`."""
         stats = convergence.stats
         wait_s = stats.get("longest_without_leader_s") if convergence.judged else None
         return cls(stats.get("longest_leaderless_s", 0.0), wait_s)
 
     def __or__(self, other: LongestTimes) -> LongestTimes:
-        """The greater of each figure."""
+        """Returns the maximum of each time."""
         waits = [wait_s for wait_s in (self.wait_s, other.wait_s) if wait_s is not None]
         return LongestTimes(max(self.leaderless_s, other.leaderless_s), max(waits, default=None))
 
     @property
     def sentence(self) -> str:
-        """Empty if nothing was measured."""
+        """Both times as a sentence; empty if nothing was measured."""
         judged = "" if self.wait_s is None else f"; longest judged wait: {self.wait_s} s"
         return f"Longest time without a leader: {self.leaderless_s} s{judged}." if self != LongestTimes() else ""
 
 
-def label(promise: str, figure: str) -> str:
-    """The words for a key of a promise's `Result.stats`, without its unit."""
-    plain = figure.removesuffix("_s").replace("_", " ")
-    return LABELS.get(figure, plain) if promise == "convergence" else plain
+def label(promise: str, key: str) -> str:
+    """Returns the label, without a unit, for a key of a promise's `Result.stats`."""
+    plain = key.removesuffix("_s").replace("_", " ")
+    return LABELS.get(key, plain) if promise == "convergence" else plain
 
 
 class Summary(NamedTuple):
@@ -61,22 +63,32 @@ class Summary(NamedTuple):
 
 
 def summarize(
-    valid: Valid, results: Mapping[str, Result], unjudged: Sequence[str], reasons: Sequence[Reason], happened: Happened
+    valid: Valid, results: Mapping[str, Result], unjudged: Sequence[str], reasons: Sequence[Reason], facts: RunFacts
 ) -> Summary:
-    """The verdict in words.  `unjudged`: the promises that the system does not claim, or report enough for."""
-    seen = _broken_unclaimed(results)
+    """Puts the verdict into sentences.
+
+    Args:
+        valid: The verdict.
+        results: The result of every promise, by name.
+        unjudged: The promises that the system does not claim, or does not report enough data for.
+        reasons: Why the verdict is unknown; not empty if it is.
+        facts: The run's faults.
+    """
+    unclaimed = _broken_unclaimed(results)
     if valid is False:
-        head = _invalid([result for result in results.values() if result.judged and result.valid is False])
+        head = _summarize_invalid([result for result in results.values() if result.judged and result.valid is False])
     elif valid == "unknown":
         more = f" (and {plural(len(reasons) - 1, 'more reason')})" if len(reasons) > 1 else ""
-        head = _whole(f"Unknown: {reasons[0].message}{more}.")
+        head = _one_part(f"Unknown: {reasons[0].message}{more}.")
     else:
-        head = _valid("What it claims held" if seen else "Valid", _held(results), unjudged, happened)
+        head = _summarize_valid(
+            "What it claims held" if unclaimed else "Valid", _describe_held(results), unjudged, facts
+        )
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     parts = [LongestTimes.of(results["convergence"]).sentence, untested and f"Not tested: {untested}."]
-    if seen:
-        broken = f"{_listed([result.name for result in seen])} broke, which the system does not claim"
-        first = f"{seen[0].violations[0].message}."
+    if unclaimed:
+        broken = f"{_join_with_and([result.name for result in unclaimed])} broke, which the system does not claim"
+        first = f"{unclaimed[0].violations[0].message}."
         if valid is True:
             parts.insert(0, head.text)
             head = Summary(f"Valid only in part: {broken}: {first}", f"Valid only in part: {broken}", first)
@@ -86,21 +98,21 @@ def summarize(
 
 
 def append_sentences(head: Summary, *sentences: str) -> Summary:
-    """A summary with more sentences at its end; empty ones are left out."""
+    """Returns the summary with more sentences at its end.  Empty ones are skipped."""
     text, details = (" ".join(filter(None, [start, *sentences])) for start in (head.text, head.details))
     return Summary(text, head.headline, details)
 
 
-def _whole(sentence: str) -> Summary:
+def _one_part(sentence: str) -> Summary:
     return Summary(sentence, sentence, "")
 
 
-def _valid(label: str, held: Sequence[str], unjudged: Sequence[str], happened: Happened) -> Summary:
-    faults = plural(sum(happened.verified.values()), "verified fault")
-    under = f"under {faults} of {plural(len(happened.verified), 'kind')}{_unjudged(unjudged)}."
-    text = f"{label}: {_listed(held) or 'no claimed promise was broken'}, {under}"
+def _summarize_valid(label: str, held: Sequence[str], unjudged: Sequence[str], facts: RunFacts) -> Summary:
+    faults = plural(sum(facts.verified.values()), "verified fault")
+    under = f"under {faults} of {plural(len(facts.verified), 'kind')}{_unjudged(unjudged)}."
+    text = f"{label}: {_join_with_and(held) or 'no claimed promise was broken'}, {under}"
     if len(held) < 3:
-        return _whole(text)
+        return _one_part(text)
     return Summary(text, f"{label}: {held[0]}", f"{', and '.join(held[1:]).capitalize()}, {under}")
 
 
@@ -116,19 +128,19 @@ def _broken_unclaimed(results: Mapping[str, Result]) -> list[Result]:
     return [r for r in results.values() if not r.judged and r.valid is False and r.name not in ignored]
 
 
-def _held(results: Mapping[str, Result]) -> list[str]:
-    """What was shown to hold; a promise that was not judged is not claimed."""
-    shown = []
+def _describe_held(results: Mapping[str, Result]) -> list[str]:
+    """Returns a phrase for each of the main promises that was judged."""
+    phrases = []
     if results["unique-leader"].judged:
-        shown.append(f"{plural(results['unique-leader'].stats['epochs'], 'epoch')} had one leader each")
+        phrases.append(f"{plural(results['unique-leader'].stats['epochs'], 'epoch')} had one leader each")
     if results["convergence"].judged:
-        shown.append(f"no healthy majority waited more than {results['convergence'].stats['bound_s']} s for a leader")
+        phrases.append(f"no healthy majority waited more than {results['convergence'].stats['bound_s']} s for a leader")
     if results["durability"].judged:
-        shown.append(f"none of {plural(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
-    return shown
+        phrases.append(f"none of {plural(results['durability'].stats['acknowledged'], 'acknowledged value')} was lost")
+    return phrases
 
 
-def _listed(parts: Sequence[str]) -> str:
+def _join_with_and(parts: Sequence[str]) -> str:
     if len(parts) < 2:
         return "".join(parts)
     return f"{', '.join(parts[:-1])}{',' if len(parts) > 2 else ''} and {parts[-1]}"
@@ -139,8 +151,8 @@ def _unjudged(unjudged: Sequence[str]) -> str:
     return f" (not judged: {', '.join(names)})" if names else ""
 
 
-def _invalid(broken: Sequence[Result]) -> Summary:
-    """Names the broken promises, safety first, and of the safer ones the first violation."""
+def _summarize_invalid(broken: Sequence[Result]) -> Summary:
+    """Names the broken promises, and the first safety violation, or else the first violation."""
     names = ", ".join(
         result.name + (f" ({result.violation_count} times)" if result.violation_count > 1 else "") for result in broken
     )
@@ -152,12 +164,39 @@ def _invalid(broken: Sequence[Result]) -> Summary:
 
 
 def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int]) -> list[str]:
-    """What was found odd and breaks no promise."""
-    found = list(history.notes)
-    for host, index in cluster.fault_state.stopped_by_themselves:
-        found.append(f"{host} stopped though no fault had it down (op {index})")
-    found += cluster.fault_state.starvation.notes(cluster.now)
+    """Returns sentences about anything unusual that breaks no promise.
+
+    Args:
+        history: The file, read to its end.
+        cluster: The state after the last op.
+        unknown_f: The number of ops with each `f` that the checkers do not parse.
+    """
+    sentences = list(history.notes)
+    for host, index in cluster.fault_state.unexplained_stops:
+        sentences.append(f"{host} stopped though no fault had it down (op {index})")
+    sentences += cluster.fault_state.starvation.notes(cluster.now)
     for f, count in unknown_f.items():
-        if f not in FOR_REPORTS:
-            found.append(f"{plural(count, 'op')} with f {f!r}, which no checker knows")
-    return found
+        if f not in UNSORTED_REPORTS:
+            sentences.append(f"{plural(count, 'op')} with f {f!r}, which no checker knows")
+    return sentences
+
+
+def name_systems(text: str, systems: Mapping[str, str]) -> str:
+    """Adds each host's system after its first mention, for an ensemble that mixes systems.
+
+    >>> name_systems("n2 follows n1 (op 7)", {"n1": "onethrone", "n2": "ZooKeeper 3.8.0"})
+    'n2 (ZooKeeper 3.8.0) follows n1 (onethrone, op 7)'
+    """
+    if not systems:
+        return text
+    mentioned: set[str] = set()
+
+    def with_system(match: re.Match[str]) -> str:
+        host, bracket = match.groups()
+        if host in mentioned:
+            return match[0]
+        mentioned.add(host)
+        return f"{host} ({systems[host]}{', ' if bracket else ')'}"
+
+    hosts = "|".join(re.escape(host) for host in sorted(systems, key=len, reverse=True))
+    return re.sub(rf"(?<![\w.-])({hosts})(?![\w-]|\.\w)( \()?", with_system, text)

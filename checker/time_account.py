@@ -1,12 +1,12 @@
 """The account of time: what state a group was in at each instant, and whether that explains its time without a leader.
 
-The model.  Each instant, by the `time` of the ops, is exactly one of these:
+The model (docs/history.md, "The account of time").  Each instant, by the `time` of the ops, is in exactly one state:
 
 ==============  ========================================================================================================
 `led`           the healthy majority has converged, stalled hosts aside; or there is none, but the group has a leader
 `waiting`       the healthy majority has not converged
 `faulted`       verified faults, and servers that boot, leave no majority that could converge
-`excused`       as `waiting`, while a member's host is starved; or a step of the nemesis has no answer yet
+`excused`       as `waiting`, while a member's host is starved; or a step of the nemesis is still unanswered
 `unobserved`    verified faults leave a majority, but another fault is in doubt, or servers crashed with no fault
 ==============  ========================================================================================================
 
@@ -16,11 +16,11 @@ majority's members, or a server that we stopped rejoins it.  Nothing else ends i
     state      led | waiting | excused | waiting | unobserved | faulted | waiting | led
     stretch        |<---------------------------------------->|         |<------->|
 
-The account acquits; it never accuses.  A stretch that is longer than the bound, and that excuses do not explain, makes
-the run unknown.  The promises accuse, and only with what is certain whatever the clocks' errors (`Suspect`).
+The account can only acquit.  A stretch that is longer than the bound, and that excuses do not explain, makes the run
+unknown.  Violations come from the promises, which count only what is certain despite clock errors.
 
-The account also measures the real time without a leader, whatever its cause.  Verdicts, reports, `failover` and
-campaigns all take it from here.
+It also measures the real time without a leader, whatever its cause.  Verdicts, reports, `failover` and
+campaigns all use that measure.
 
 Memory: the stretches that are longer than the bound, at most 1,000.
 """
@@ -31,11 +31,11 @@ from collections.abc import Iterable
 from typing import Final
 
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.excuses import Excuse, Wait, waits
+from onethrone.checker.excuses import Excuse, waits
 from onethrone.checker.history import Op
+from onethrone.checker.intervals import FOREVER
 from onethrone.checker.results import Reason, seconds
 from onethrone.checker.schema import Stopped
-from onethrone.checker.servers import FOR_EVER
 
 LED: Final = "led"
 WAITING: Final = "waiting"
@@ -44,41 +44,50 @@ EXCUSED: Final = "excused"
 UNOBSERVED: Final = "unobserved"
 
 SPANS_MAX: Final = 1000
-"""Maximum number of stretches, of suspects, and of failed steps within one of them, that are kept."""
+"""Maximum number of long stretches, of suspected violations, and of failed steps within one, that are kept."""
 
 FAILED_STEP_MAX_NS: Final = 60_000_000_000
-"""A step of the nemesis that fails within this time only stops the clock."""
+"""A step of the nemesis that fails within this time stops the clock without restarting it."""
 
 
-class Stretch:
-    """A time in which these hosts had to answer, by the `time` of the ops, in nanoseconds of the run."""
+class WaitingStretch:
+    """A time in which `hosts` had to elect a leader or step down, in nanoseconds of the run, ignoring clock errors."""
 
     def __init__(self, hosts: frozenset[str], since: int) -> None:
         self.hosts = hosts
         self.since = since
-        self.until = FOR_EVER
+        self.until = FOREVER
         self.pending: list[Excuse] = []
         """The times in which a step of the nemesis had no answer yet."""
         self.crashed: list[str] = []
         """The servers that were down in it with no verified fault."""
         self.in_doubt = ""
-        """What else nobody knows about a part of it, in words."""
+        """What else is unknown about a part of it, for a message."""
 
-    def doubt(self, cluster: ClusterState, bound_ns: int, what: str) -> Reason | None:
-        """Why the stretch cannot count as within the bound; None if it can.  `what` begins the message."""
-        since, until = self.since, min(self.until, cluster.knowledge_ends)
+    def reason_if_unexplained(self, cluster: ClusterState, bound_ns: int, subject: str) -> Reason | None:
+        """Decides whether the stretch counts as within the bound (docs/history.md, "Explaining long stretches").
+
+        Args:
+            cluster: The group's state at the end of the history.
+            bound_ns: The bound of the promise.
+            subject: The start of the message, such as "n1, n2 had no common leader".
+
+        Returns:
+            None if it does; otherwise the reason why the promise is unknown.
+        """
+        since, until = self.since, min(self.until, cluster.horizon)
         length_ns, starvation = until - since, cluster.fault_state.starvation
         if length_ns <= bound_ns:
             return None
-        excuses = [*starvation.lost(self.hosts, since, until), *self.pending]
+        excuses = [*starvation.known_losses(self.hosts, since, until), *self.pending]
         excused_ns = length_ns - sum(wait.waited_ns for wait in waits(since, until, excuses, bound_ns))
         parts = waits(since, until, [*excuses, *starvation.stalls(self.hosts, since, until)], bound_ns)
         allowed_ns = bound_ns + min(2 * cluster.error_ns, bound_ns)
         if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= allowed_ns for p in parts):
             return None
-        code, why, servers = self._cause(cluster, since, until)
+        code, cause, servers = self._cause(cluster, since, until)
         times = f"for {seconds(length_ns)} s from {seconds(since)} s on (bound {seconds(bound_ns)} s)"
-        return Reason(code, f"{what} {times}, but {why}", tuple(servers))
+        return Reason(code, f"{subject} {times}, but {cause}", tuple(servers))
 
     def _cause(self, cluster: ClusterState, since: int, until: int) -> tuple[str, str, list[str]]:
         hosts, excuses = sorted(self.hosts), cluster.fault_state.starvation.excuses
@@ -98,89 +107,48 @@ class Stretch:
         return "clock-error", "the hosts' clocks are too uncertain to tell", hosts
 
 
-class Suspect:
-    """A time in which these hosts surely had to answer and reported no answer, in nanoseconds of the run."""
-
-    def __init__(self, hosts: frozenset[str], since: int, until: int, failed_steps: list[Excuse]) -> None:
-        self.hosts = hosts
-        self.since = since
-        self.until = until
-        self.failed_steps = failed_steps
-        self.contradictions: list[Excuse] = []
-        """The times in which a second witness contradicts the reports (`checker.cross_check`)."""
-        self.witness: Op | None = None
-        """The first op that does."""
-
-    def waits(self, cluster: ClusterState, bound_ns: int) -> list[Wait]:
-        """The parts of it that are held against the servers."""
-        starved = cluster.fault_state.starvation.excuses(self.hosts, self.since, self.until, cluster.error_ns)
-        return waits(self.since, self.until, [*starved, *self.failed_steps, *self.contradictions], bound_ns)
-
-    def contradicted_by_status(self, answer: Op) -> bool:
-        """Whether this `status` of one of its hosts, from within its time, contradicts that host's reports."""
-        return False
-
-    def contradicted_by_write(self, server: str, invoked: int, acknowledged: int) -> bool:
-        """Whether this write through one of its hosts, from within its time, contradicts that host's reports."""
-        return False
-
-    def contradict(self, witness: Op, since: int, until: int, bound_ns: int) -> None:
-        """Takes the time of a witness out.  Those within a bound of each other are joined, so that few are kept."""
-        self.witness = self.witness or witness
-        if self.contradictions and -bound_ns <= since - self.contradictions[-1].until <= bound_ns:
-            last = self.contradictions.pop()
-            since, until = min(since, last.since), max(until, last.until)
-        self.contradictions.append(Excuse(since, until, True))
-
-    def contradiction(self, cluster: ClusterState, what: str) -> Reason | None:
-        """The reason that takes the place of a violation, if a witness spoke.  `what` begins the message."""
-        witness = self.witness
-        if witness is None:
-            return None
-        host = witness.server or str(witness.process)
-        proof = f"{host}'s status disagrees" if witness.f == "status" else f"a write through {host} succeeded"
-        advice = cluster.run.reports_from or "how its log is read"
-        times = f"for {seconds(self.until - self.since)} s from {seconds(self.since)} s on"
-        return Reason("contradicted", f"{what} {times}, but {proof} (op {witness.index}); check {advice}", (host,))
-
-
 class TimeAccount:
-    """Feed it each op after the world has taken it, then `close` it.
+    """Assigns every instant of a group to one of the five states.  `feed` it each op, then `close` it.
 
-    `bound_ns`: stretches that are no longer are not kept.  `record`: keep every time without a leader in `outages`.
+    Args:
+        cluster: The group's state.  The caller feeds it each op first.
+        bound_ns: Only stretches longer than this are kept.
+        record: Keep every time without a leader in `outages`.
     """
 
-    def __init__(self, cluster: ClusterState, bound_ns: int = FOR_EVER, record: bool = False) -> None:
+    def __init__(self, cluster: ClusterState, bound_ns: int = FOREVER, record: bool = False) -> None:
         self.cluster = cluster
         self.state: str | None = None
-        """None before the first start, and once the run has stopped a quorum at its end: that time is ours."""
+        """None before the first server starts, and after the run has stopped a quorum at its end."""
         self.totals_ns = dict.fromkeys((LED, WAITING, FAULTED, EXCUSED, UNOBSERVED), 0)
+        """The time spent in each state."""
         self.converged = False
         """Whether the healthy majority has converged."""
         self.leaderless_since: int | None = None
         """The run time, in ns, since which the group has had no leader; None while it has one."""
         self.longest_leaderless_ns = 0
         self.outages: list[tuple[int, int]] = []
-        """The times without a leader that are over, in ns of the run."""
-        self.stretches: list[Stretch] = []
-        """Those that are over, and were longer than the bound."""
+        """The finished times without a leader, as (since, until) in ns of the run."""
+        self.stretches: list[WaitingStretch] = []
+        """The finished stretches that were longer than the bound."""
         self.slow_boots: dict[str, int] = {}
         """The longest boot, in ns, of each server that exceeded the bound for it."""
         self._bound_ns = bound_ns
         self._record = record
-        self._began: int | None = None
-        self._open = False
+        self._opened_at: int | None = None
+        self._is_open = False
         self._state_since = 0
-        self._stretch: Stretch | None = None
+        self._stretch: WaitingStretch | None = None
         self._pending = False
         self._members: frozenset[str] | None = None
         """The majority that verified faults left when the clock last started."""
         self._revision = self._leaders_revision = -1
-        self._booting, self._unheard = 0, cluster.servers  # sets of hosts, as in `Conditions`
+        self._booting, self._unseen = 0, cluster.servers  # sets of hosts
         self._boot_since: dict[str, int] = {}
         self._boot_ns: dict[str, int] = {}
 
     def feed(self, op: Op) -> None:
+        """Updates the account after `cluster` has applied this op."""
         cluster = self.cluster
         changed = cluster.revision != self._revision or op.process == "nemesis"
         if not changed and cluster.leaders_revision == self._leaders_revision:
@@ -191,57 +159,57 @@ class TimeAccount:
             self.converged = cluster.converged()
             has_leader = self.converged or cluster.has_leader()
         now = cluster.now if cluster.now > cluster.created else cluster.created
-        situation = cluster.situation
+        health = cluster.health
         if changed and (
-            situation.verified_majority is not self._members
-            or situation.booting
+            health.verified_majority is not self._members
+            or health.booting
             or self._booting
             or self._boot_ns
-            or self._unheard
+            or self._unseen
             or cluster.fault_state.phase == "end"
         ):
-            self._note_conditions(op, now)
-        if not self._open:
+            self._note_fault_state(op, now)
+        if not self._is_open:
             return
         if has_leader is not (self.leaderless_since is None):
             self._count_leaderless(now, has_leader)
         stalled = cluster.fault_state.starvation.stalled
-        if self.converged or (has_leader and (not situation.members or (stalled and cluster.converged(stalled)))):
+        if self.converged or (has_leader and (not health.members or (stalled and cluster.converged(stalled)))):
             state = LED
-        elif situation.members:
-            state = EXCUSED if situation.members & cluster.fault_state.starvation.now else WAITING
-        elif situation.faulted:
+        elif health.members:
+            state = EXCUSED if health.members & cluster.fault_state.starvation.now else WAITING
+        elif health.faulted:
             state = FAULTED
         else:
-            state = EXCUSED if cluster.fault_state.under_way else UNOBSERVED
+            state = EXCUSED if cluster.fault_state.unanswered else UNOBSERVED
         if state != self.state or (changed and state != LED and state != FAULTED):  # noqa: PLR1714 - faster
             self._enter(state, now)
 
     def close(self, now: int) -> None:
         """Ends the account at this run time, in ns.  Later calls change nothing."""
-        if self._open:
+        if self._is_open:
             now = max(now, self._state_since)
             self._enter(None, now)
             self._count_leaderless(now, True)
-            for host in self.cluster.effects.hosts_down(self._booting):
+            for host in self.cluster.effects.hosts_in(self._booting):
                 self._stop_boot_clock(host, now)
-        self._began, self._open = self._began or now, False
+        self._opened_at, self._is_open = self._opened_at or now, False
 
-    def _note_conditions(self, op: Op, now: int) -> None:
+    def _note_fault_state(self, op: Op, now: int) -> None:
         """Opens and closes the account, times the boots, and ends the stretch if the majority's members changed."""
-        cluster, fault_state, electorate = self.cluster, self.cluster.fault_state, self.cluster.electorate
-        booting, members = cluster.situation.booting, cluster.situation.verified_majority
+        cluster, fault_state, voter_set = self.cluster, self.cluster.fault_state, self.cluster.voter_set
+        booting, members = cluster.health.booting, cluster.health.verified_majority
         stopped = type(op.value) is Stopped
-        if stopped and fault_state.phase == "end" and not electorate.quorum(electorate.voters & ~fault_state.stopped):
+        if stopped and fault_state.phase == "end" and not voter_set.quorum(voter_set.voters & ~fault_state.stopped):
             self.close(now)
-        elif self._began is None and (cluster.known | booting) & electorate.voters:
-            self._began, self._open = now, True
-        if not self._open:
+        elif self._opened_at is None and (cluster.with_state | booting) & voter_set.voters:
+            self._opened_at, self._is_open = now, True
+        if not self._is_open:
             return
-        if booting != self._booting or self._unheard or self._boot_ns or (booting and fault_state.verified):
+        if booting != self._booting or self._unseen or self._boot_ns or (booting and fault_state.verified):
             self._time_boots(now)
         if members != self._members and (
-            op.type == "ok" or cluster.joined is op or (stopped and not fault_state.under_way)
+            op.type == "ok" or cluster.joined is op or (stopped and not fault_state.unanswered)
         ):
             self._members = members
             self._end_stretch(now)
@@ -253,18 +221,18 @@ class TimeAccount:
         if state in (None, LED, FAULTED):
             self._end_stretch(now)
         else:
-            hosts = cluster.majority or cluster.situation.verified_majority or frozenset(cluster.voters)
+            hosts = cluster.majority or cluster.health.verified_majority or frozenset(cluster.voters)
             if self._pending:
                 self._end_pending(now)
             if self._stretch is None:
-                self._stretch = Stretch(hosts, now)
+                self._stretch = WaitingStretch(hosts, now)
             stretch = self._stretch
             if hosts is not stretch.hosts:
                 stretch.hosts |= hosts
-            if cluster.situation.crashed:
-                stretch.crashed = sorted({*stretch.crashed, *cluster.effects.hosts_down(cluster.situation.crashed)})
+            if cluster.health.crashed:
+                stretch.crashed = sorted({*stretch.crashed, *cluster.effects.hosts_in(cluster.health.crashed)})
             if state == UNOBSERVED:
-                stretch.in_doubt = cluster.doubt()
+                stretch.in_doubt = cluster.describe_doubt()
             self._pending = state == EXCUSED and cluster.majority is None
         self.state, self._state_since = state, now
 
@@ -291,25 +259,25 @@ class TimeAccount:
                 self.outages.append((since, now))
 
     def _time_boots(self, now: int) -> None:
-        """The clock of a boot runs while no verified fault keeps the server from work."""
+        """Times the boots.  The clock of a boot runs while no verified fault impairs the server."""
         cluster = self.cluster
         effects, fault_state = cluster.effects, cluster.fault_state
-        if unannounced := cluster.known & self._unheard:  # it ran without a `started`
-            for host in effects.hosts_down(unannounced):
-                self._boot_since[host] = now if self._began is None else self._began
+        if unannounced := cluster.with_state & self._unseen:  # it ran without a `started`
+            for host in effects.hosts_in(unannounced):
+                self._boot_since[host] = now if self._opened_at is None else self._opened_at
                 self._stop_boot_clock(host, now)
-        self._unheard &= ~(cluster.known | cluster.situation.booting | cluster.situation.back)
-        booting = cluster.situation.booting & cluster.servers
+        self._unseen &= ~(cluster.with_state | cluster.health.booting | cluster.health.maybe_restarted)
+        booting = cluster.health.booting & cluster.servers
         if booting and fault_state.verified:
-            booting &= ~effects.unfit(fault_state.verified)
-        for host in effects.hosts_down(booting ^ self._booting):
+            booting &= ~effects.unhealthy(fault_state.verified)
+        for host in effects.hosts_in(booting ^ self._booting):
             if booting & effects.down[host]:
                 self._boot_since[host] = now
             else:
                 self._stop_boot_clock(host, now)
         self._booting = booting
         for host in list(self._boot_ns):
-            if not cluster.situation.booting & effects.down[host]:
+            if not cluster.health.booting & effects.down[host]:
                 del self._boot_ns[host]
 
     def _stop_boot_clock(self, host: str, now: int) -> None:
@@ -318,7 +286,7 @@ class TimeAccount:
             self.slow_boots[host] = max(boot_ns, self.slow_boots.get(host, 0))
 
     def boot_reasons(self) -> list[Reason]:
-        """One for each server that exceeded the bound for booting."""
+        """Returns a reason for each server that took longer to boot than `RunOp.boot_ns`."""
         bound = f"bound {seconds(self.cluster.run.boot_ns)} s"
         return [
             Reason("slow-boot", f"{host} ran for {seconds(boot_ns)} s without reporting a state ({bound})", (host,))
@@ -326,6 +294,6 @@ class TimeAccount:
         ]
 
 
-def overlaps(stretch: Stretch, spans: Iterable[tuple[int, int]]) -> bool:
+def overlaps(stretch: WaitingStretch, spans: Iterable[tuple[int, int]]) -> bool:
     """Whether the stretch shares some time with one of the spans, each of which is (since, until) in ns."""
     return any(since < stretch.until and until > stretch.since for since, until in spans)

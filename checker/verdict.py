@@ -1,8 +1,8 @@
-"""The verdict: all promises over one history.
+"""The verdict: all promises over one history (docs/history.md, "The verdict").
 
-`check(path)` reads the history once, as a stream, and ends with a `Verdict`.  A verdict is `True` (valid), `False`
-(invalid) or "unknown".  Invalid beats unknown beats valid: a broken promise stays broken however much is missing, and
-nothing is valid that lacks a reason to be (`checker.inconclusive`).
+`check(path)` streams the history and returns a `Verdict`.  As in Jepsen, it is `True` (valid), `False` (invalid) or
+"unknown".  Invalid beats unknown, and unknown beats valid.  A run that tested too little is unknown, never valid
+(`checker.inconclusive`).
 """
 
 from __future__ import annotations
@@ -13,42 +13,42 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker import cross_check, inconclusive, summary, systems
-from onethrone.checker import group_results as groups
-from onethrone.checker.catalog import PromiseNames
+from onethrone.checker import group_results, inconclusive, summary
+from onethrone.checker.cross_check import SuspectedViolation, cross_check
 from onethrone.checker.dispatch import Dispatcher
-from onethrone.checker.fast_decoder import Decoding
+from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import History, HistoryError, Op, read
 from onethrone.checker.promises.convergence import Convergence
 from onethrone.checker.promises.stepping_down import SteppingDown
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Reason, Result, Valid, Violation, seconds
-from onethrone.checker.schema import InvalidValue
+from onethrone.checker.schema import InvalidValue, RunOp
 from onethrone.checker.summary import LongestTimes
-from onethrone.checker.time_account import Suspect
 
 
 class Verdict(msgspec.Struct, omit_defaults=True):
-    """What the history proves."""
+    """What a history proves.  A run saves it as `results.json`."""
 
     valid: Valid
     summary: str
+    """The verdict in a few sentences."""
     unknown: list[Reason]
-    """Why it is unknown (or would be, were it not invalid)."""
+    """Why it is unknown, or would be if it were not invalid."""
     results: list[Result]
     """In the order of `checker.catalog`: safety first."""
     notes: list[str]
-    """What was found odd and breaks no promise."""
+    """Anything unusual that breaks no promise."""
     run: dict[str, Any]
-    """Name, seed and system of the run (and each host's, in `systems`, where there are several), its length in seconds,
-    and its number of ops."""
+    """The run's `name`, `seed`, `system`, `history` (a path), `ops` (a count) and `length_s`.  In an ensemble that
+    mixes systems, `systems` has each host's.
+    """
     counts: dict[str, Any]
-    """What happened, counted."""
+    """`faults` and `faults_verified` by kind, and `unknown_f`, the ops that the checkers do not parse."""
     reported_errors: list[ReportedError] = msgspec.field(default_factory=list, name="complaints")
-    """What the servers themselves reported as wrong.  No verdict depends on it."""
-    groups: dict[str, groups.GroupVerdict] = {}
-    """In a run with groups, each of them."""
+    """Errors that the servers reported themselves.  They do not affect the verdict."""
+    groups: dict[str, group_results.GroupVerdict] = {}
+    """In a run with groups, the verdict on each."""
     headline: str = ""
     details: str = ""
     """The summary in two parts, as `checker.summary.Summary` has them; both empty if it has only one."""
@@ -81,122 +81,147 @@ class Verdict(msgspec.Struct, omit_defaults=True):
         )
 
     @property
-    def broken(self) -> PromiseNames:
+    def broken(self) -> list[str]:
         """The judged promises that were broken."""
-        return PromiseNames(result.name for result in self.results if result.judged and result.valid is False)
+        return [result.name for result in self.results if result.judged and result.valid is False]
 
     def to_dict(self) -> dict[str, Any]:
-        """The object in `results.json`."""
+        """Returns the object that `results.json` holds."""
         fields: dict[str, Any] = msgspec.to_builtins(self)
         results = zip(fields.pop("results"), self.results, strict=True)
         by_name = {plain.pop("name"): plain | {"reasons": result.reasons} for plain, result in results}
         return fields | {"reasons": self.reasons, "results": by_name}
 
     def to_json(self) -> str:
-        """The text of `results.json`."""
+        """Returns the text of `results.json`."""
         return msgspec.json.format(msgspec.json.encode(self.to_dict()), indent=2).decode() + "\n"
 
 
 def check(path: str | Path) -> Verdict:
-    """Checks the history at `path` (the file, or a run's folder).  Raises HistoryError."""
+    """Checks a history against all promises.
+
+    Args:
+        path: A history file, or a run's folder.
+
+    Returns:
+        The verdict.  A broken promise is a result, not an exception.
+
+    Raises:
+        HistoryError: The history cannot be read or is malformed.  The error names file and line.
+    """
     history = read(path)
     try:
-        routing = Dispatcher(inconclusive.find_horizon(history))
+        dispatcher = Dispatcher(inconclusive.find_horizon(history))
     except OSError as error:
         why = f"cannot be read: {error.strerror}; give a file, which can be read more than once"
         raise HistoryError(history.path, None, why) from None
     for ops in history.chunks():
-        began = routing.run is not None
+        had_run = dispatcher.run is not None
         try:
-            routing.feed(ops)
-        except InvalidValue as problem:
-            raise HistoryError(history.path, history.line_of(routing.error_index), str(problem)) from None
+            dispatcher.feed(ops)
+        except InvalidValue as error:
+            raise HistoryError(history.path, history.line_of(dispatcher.error_index), str(error)) from None
         del ops  # while they are in the processor's cache
-        if not began and routing.run is not None:
-            history.decode_lines = Decoding(routing.run).decode_lines
-    if routing.run is None:
+        if not had_run and dispatcher.run is not None:
+            history.decode_lines = FastDecoder(dispatcher.run).decode_lines
+    if dispatcher.run is None:
         raise HistoryError(history.path, None, "there is no op in it")
-    return build_verdict(routing, history, history)
+    return build_verdict(dispatcher, history, history)
 
 
-def _consult_witnesses(routing: Dispatcher, ops: Iterable[Op]) -> None:
-    suspects: dict[str | None, list[tuple[Suspect, int]]] = {
-        group: [
+def _cross_check(dispatcher: Dispatcher, ops: Iterable[Op]) -> None:
+    suspects: dict[str | None, list[tuple[SuspectedViolation, int]]] = {
+        name: [
             (suspect, promise.bound_ns)
-            for promise in judging.promises
+            for promise in group.promises
             if isinstance(promise, Convergence | SteppingDown)
             for suspect in promise.close()
         ]
-        for group, judging in routing.judging.items()
+        for name, group in dispatcher.by_group.items()
     }
     if any(suspects.values()):
-        cross_check.consult(ops, suspects, routing.written)
+        cross_check(ops, suspects, dispatcher.written_group)
 
 
-def build_verdict(routing: Dispatcher, history: History, again: Iterable[Op]) -> Verdict:
-    """The verdict on the ops that `routing` was fed.
-
-    `history` gives what its reader noted.  `again` gives the same ops from their beginning; they are read where a
-    violation has to name ops that nothing was kept of.  Raises AssertionError if no `run` op was fed.
-    """
-    run, cluster, happened = routing.run, routing.cluster, routing.facts
-    assert run is not None
-    assert cluster is not None
-    routing.drain()
-    if routing.durability is not None and routing.durability.lost():
-        routing.durability.find_proofs(again)
-    if run.complete_reports is False:
-        _consult_witnesses(routing, again)
-    cluster.lines_missing = history.missing
-    holes, reasons = inconclusive.missing(run, happened.end, history.missing, routing.order.late, routing.unreadable)
-    hindered = inconclusive.hindered(run, happened.end)
-    reasons += hindered.values()
+def _finish_promises(
+    dispatcher: Dispatcher, run: RunOp, lines_missing: int
+) -> tuple[dict[str | None, dict[str, Result]], list[Reason]]:
+    """Returns the results by group and promise, less the violations that are in doubt, and the reasons for doubt."""
+    facts, late = dispatcher.facts, dispatcher.order.late
+    gaps, reasons = inconclusive.missing_events(run, facts.end, lines_missing, late, dispatcher.unreadable)
+    hindered = inconclusive.hindered_hosts(run, facts.end)
     by_group: dict[str | None, dict[str, Result]] = {}
-    for group, judging in routing.judging.items():
-        by_group[group] = results = {promise.name: promise.finish() for promise in judging.promises}
+    for name, group in dispatcher.by_group.items():
+        by_group[name] = results = {promise.name: promise.finish() for promise in group.promises}
         for result in results.values():
             result.judged = result.judged and result.name not in run.unjudged
-            inconclusive.withdraw(result, judging.cluster.voters, holes, routing.order.late, hindered)
-            inconclusive.withdraw_after_lie(result, happened)
-    if run.groups is not None:
-        results = groups.in_one(by_group)
-    reasons += inconclusive.too_little(results, happened, routing.worlds)
-    judged = [result for result in results.values() if result.decides]
-    several = systems.of(run)
-    systems.name_in(judged, several)
-    reasons += [
+            inconclusive.withdraw(result, group.cluster.voters, gaps, late, hindered)
+            inconclusive.withdraw_after_lost_sync(result, facts)
+    return by_group, [*reasons, *hindered.values()]
+
+
+def _reasons_of(results: list[Result]) -> list[Reason]:
+    """Returns the reasons of the results that are not valid, each labeled with its promise."""
+    return [
         msgspec.structs.replace(reason, message=f"{result.name}: {reason.message}", promise=result.name)
-        for result in judged
+        for result in results
         if result.valid is not True
         for reason in result.unknown
     ]
+
+
+def build_verdict(dispatcher: Dispatcher, history: History, second_pass: Iterable[Op]) -> Verdict:
+    """Finishes the promises and builds the verdict.  Use it instead of `check` for ops that are not in a file.
+
+    Args:
+        dispatcher: It has been fed the whole history, at least the `run` op.
+        history: The source of the path, the reader's notes and the number of missing lines.
+        second_pass: The same ops again.  They are read only to prove or cross-check a violation.
+    """
+    run, cluster, facts = dispatcher.run, dispatcher.cluster, dispatcher.facts
+    assert run is not None
+    assert cluster is not None
+    dispatcher.drain()
+    if dispatcher.durability is not None and dispatcher.durability.lost():
+        dispatcher.durability.find_proofs(second_pass)
+    if run.complete_reports is False:
+        _cross_check(dispatcher, second_pass)
+    cluster.lines_missing = history.missing
+    by_group, reasons = _finish_promises(dispatcher, run, history.missing)
+    results = by_group[None] if run.groups is None else group_results.merge_all(by_group)
+    judged = [result for result in results.values() if result.decides]
+    systems = {host: server.system for host, server in run.ensemble.items() if server.system}
+    for result in judged:
+        for violation in result.violations:
+            violation.message = summary.name_systems(violation.message, systems)
+    reasons += [*inconclusive.vacuity_reasons(results, facts, dispatcher.clusters), *_reasons_of(judged)]
     valid = combine(result.valid for result in judged)
     if valid is True and reasons:
         valid = "unknown"
-    words = summary.summarize(valid, results, run.unjudged, reasons, happened)
-    words = summary.append_sentences(words, routing.complaints.summary())
+    sentences = summary.summarize(valid, results, run.unjudged, reasons, facts)
+    sentences = summary.append_sentences(sentences, dispatcher.reported_errors.summary())
     return Verdict(
         valid,
-        words.text,
+        sentences.text,
         reasons,
         list(results.values()),
-        [*summary.notes(history, cluster, routing.unknown_f), *routing.silence.notes],
+        [*summary.notes(history, cluster, dispatcher.unknown_f), *dispatcher.backoff_notes.notes],
         {
             "name": run.name,
             "seed": run.seed,
             "system": run.system,
-            **({"systems": several} if several else {}),
+            **({"systems": systems} if systems else {}),
             "history": str(history.path),
-            "ops": routing.ops,
+            "ops": dispatcher.ops,
             "length_s": seconds(cluster.now),
         },
         {
-            "faults": dict(happened.faults),
-            "faults_verified": dict(happened.verified),
-            "unknown_f": dict(routing.unknown_f),
+            "faults": dict(facts.faults),
+            "faults_verified": dict(facts.verified),
+            "unknown_f": dict(dispatcher.unknown_f),
         },
-        routing.complaints.found,
-        groups.lines(by_group),
-        headline=words.headline,
-        details=words.details,
+        dispatcher.reported_errors.errors,
+        group_results.group_verdicts(by_group),
+        headline=sentences.headline,
+        details=sentences.details,
     )

@@ -1,8 +1,8 @@
-"""The history: one file, one JSON object a line.  The checkers read nothing else.
+"""The history: one file with one JSON object a line.  The checkers read nothing else.
 
-op        one op, and the line that holds it
+op        one op, and its encoding as a line
 writer    writes a history that survives a crash
-reader    reads it as a stream
+reader    reads a history as a stream
 ordering  sorts ops by when they happened
 """
 

@@ -2,21 +2,22 @@
 
     {"index":17,"time":12345678901,"process":"n3","type":"info","f":"state","value":{...},"host_time":9,"time_error":40}
 
-One object a line, UTF-8; every line ends with a newline.  `docs/history.md` describes each `f` and its value.
+One object a line, UTF-8; every line ends with a newline.  The fields are those of a Jepsen op, plus the host's
+clock.  docs/history.md describes each `f` and its value.
 
 =============  ========================================================================================================
-`index`        0, 1, 2, ... in the order in which the controller learned of things.  It names the op for ever.
+`index`        0, 1, 2, ... in the order in which the controller learned of things.  It identifies the op.
 `time`         nanoseconds since the run began, on the controller's monotonic clock: when it happened, not when the
                controller learned of it.  So `time` does not rise with `index`: reports of hosts arrive late.
 `process`      a host's name for what its server reports, "nemesis", "controller", or a number for a client.
 `type`         "invoke", then one of "ok", "fail" (it did not happen), "info" (unknown); or "info" for a plain report.
 `f`            what is done or reported.
-`value`        what `f` says of it; absent is null.
+`value`        the details, which depend on `f`; absent is null.
 `host_time`    for what a host reported: nanoseconds of that host's own monotonic clock.
 `time_error`   for the same: `time` is `host_time` mapped to the controller's clock, and the truth is within
                `time` - `time_error` .. `time` + `time_error`.  Absent is 0.
 `server`       for a client's op: the host whose server it talked to.
-`error`        why it failed, in words.
+`error`        why it failed, for people.
 =============  ========================================================================================================
 
 `Op.more` keeps any other field, and `encode` writes it again.
@@ -33,12 +34,15 @@ Process = int | str
 """Who did or reported it: the number of a client, or a name."""
 
 JSON_ERRORS = (msgspec.DecodeError, ValueError, RecursionError)
-"""What readers of JSON raise: RecursionError where brackets nest thousands deep, a plain ValueError where a number has
-thousands of digits, UnicodeDecodeError (a ValueError, too) where the text is not UTF-8."""
+"""Everything that `decode` and other JSON parsers raise for bad input.
+
+RecursionError is for brackets nested thousands deep.  ValueError is for a number with thousands of digits, and for text
+that is not UTF-8.
+"""
 
 
 def describe_json_error(error: BaseException) -> str:
-    """What is wrong with the text, in words of ours; `error` is one of `JSON_ERRORS`."""
+    """Explains one of `JSON_ERRORS` in a phrase for an error message."""
     if isinstance(error, UnicodeDecodeError):
         return f"it is not text in UTF-8 (byte {error.start + 1})"
     if isinstance(error, UnicodeEncodeError):
@@ -61,7 +65,7 @@ OpType = Literal["invoke", "ok", "fail", "info"]
 
 
 class Op(msgspec.Struct, gc=False, omit_defaults=True, forbid_unknown_fields=True):
-    """One line of the history; the table above gives the fields."""
+    """One line of the history.  The module's docstring describes the fields."""
 
     index: int
     time: Time
@@ -89,20 +93,33 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True, forbid_unknown_fields=Tru
 decoder = msgspec.json.Decoder(Op)
 _any_decoder = msgspec.json.Decoder(dict[str, Any])
 _encoder = msgspec.json.Encoder()
-_known = frozenset(f.encode_name for f in msgspec.structs.fields(Op))
+_FIELD_NAMES = frozenset(f.encode_name for f in msgspec.structs.fields(Op))
 
 
 def encode(op: Op) -> bytes:
-    """The line of `op`, with its newline."""
+    """Returns the line for `op`, with its newline.
+
+    Raises:
+        TypeError: The value cannot be written as JSON.
+        UnicodeEncodeError: A string contains a lone surrogate.
+    """
     if op.more is None:
         return _encoder.encode(op) + b"\n"
     more, op = op.more, msgspec.structs.replace(op, more=None)
     return _encoder.encode(msgspec.to_builtins(op) | more) + b"\n"
 
 
-def decode_lines(lines: bytes, by: msgspec.json.Decoder[Op] = decoder) -> list[Op]:
-    """An op for each of these whole lines.  Raises one of `JSON_ERRORS`, also for a field that is new to us."""
-    ops = by.decode_lines(lines)
+def decode_lines(lines: bytes, op_decoder: msgspec.json.Decoder[Op] = decoder) -> list[Op]:
+    """Decodes complete lines, one op each.
+
+    Args:
+        lines: Text that ends with a newline.
+        op_decoder: The decoder for a line.
+
+    Raises:
+        JSON_ERRORS: A line is blank, is not an op, or has an unknown field.  `decode` accepts unknown fields.
+    """
+    ops = op_decoder.decode_lines(lines)
     # msgspec passes over blank lines.  To count them this way takes half as long as `lines.count(b"\n")`.
     if len(ops) != len(lines) - len(lines.replace(b"\n", b"")):
         raise ValueError("not one op a line")
@@ -110,14 +127,18 @@ def decode_lines(lines: bytes, by: msgspec.json.Decoder[Op] = decoder) -> list[O
 
 
 def decode(line: bytes) -> Op:
-    """The op of one line.  Raises `msgspec.DecodeError` (which `msgspec.ValidationError` is) with what is wrong."""
+    """Decodes one line.  Unknown fields go into `Op.more`.
+
+    Raises:
+        JSON_ERRORS: The line is not an op.  `describe_json_error` says why.
+    """
     try:
         return decoder.decode(line)
     except msgspec.ValidationError as error:
         if "unknown field" not in str(error):
             raise
     fields = _any_decoder.decode(line)
-    more = {name: fields.pop(name) for name in list(fields) if name not in _known}
+    more = {name: fields.pop(name) for name in list(fields) if name not in _FIELD_NAMES}
     op = msgspec.convert(fields, Op)
     op.more = more
     return op

@@ -1,18 +1,17 @@
-"""Sorts the ops of a history by when they happened.
+"""Sorts the ops of a history by when they happened (docs/history.md, "Two orders").
 
-A history is in the order in which the controller learned of things; most promises are about the order in which they
-happened.  `ordered` gives the second from the first: it sorts by `time` over a bounded window.  Three rules keep
-it honest:
+A history lists ops in the order in which the controller learned of them, but most promises need the order in which they
+happened.  `ordered` sorts by `time` within a bounded window, under three rules:
 
-*   Ops of one process that came in the order of its own clock (`host_time`) stay in that order, whatever the jitter of
-    the mapping did to their `time`.
-*   Nothing is held back longer than `REORDER_WINDOW_NS` of history (or `REORDER_OPS_MAX` ops).  An op that comes later
-    than that comes out at once, out of its order, and its index is noted in `ReorderBuffer.late`; a verdict with late ops is
-    at best `unknown`.
-*   An op that its `time` puts behind a later one of its own host's clock is noted in the same way.
+*   Ops of one process that arrived in the order of its own clock (`host_time`) stay in that order, whatever jitter the
+    clock mapping added to their `time`.
+*   No op is buffered for more than `REORDER_WINDOW_NS` of history, or `REORDER_OPS_MAX` ops.  An op that arrives later
+    than that is released at once, out of order, and is recorded in `ReorderBuffer.late`.  A history with late ops is at
+    best `unknown`.
+*   An op is also late if its `time` sorts it behind a later op by its own host's clock.
 
-Sorted is not ordered: the order of two ops of different hosts is known only if `Op.latest` of the one is before
-`Op.earliest` of the other.
+Sorting proves no order between hosts.  One op surely precedes another only if its `Op.latest` is before the other's
+`Op.earliest`.
 """
 
 from __future__ import annotations
@@ -29,14 +28,14 @@ REORDER_OPS_MAX = 100_000
 """Maximum number of ops held back for sorting.  Clients' ops are not sorted; the rest are about 2,000 a minute."""
 
 
-TOGETHER = 1000
-"""Number of ops that were given out and are dropped together."""
+DROP_BATCH = 1000
+"""Number of released ops that are removed from the buffer at once."""
 
 LATE_MAX = 100
 """Maximum number of late ops that are kept."""
 
 
-class _Reached:
+class _HostProgress:
     """How far the ops of one process have come by its own clock, in ns."""
 
     def __init__(self, host_time: int, key: int) -> None:
@@ -44,94 +43,101 @@ class _Reached:
         """The greatest `host_time` so far."""
         self.key = key
         """The key of that op."""
-        self.given = -(1 << 62)
-        """The greatest `host_time` that was given out."""
+        self.released = -(1 << 62)
+        """The greatest `host_time` that was released."""
 
 
 class ReorderBuffer:
-    """Sorts a stream of ops by `time` over a bounded window: `push` each, `pop_ready` after it, `pop_all` last."""
+    """Sorts a stream of ops by `time`.  Call `push` for each op, `pop_ready` now and then, and `pop_all` at the end.
+
+    Args:
+        window_ns: How long an op is buffered, in nanoseconds of the run.
+        ops_max: Maximum number of buffered ops.
+    """
 
     def __init__(self, window_ns: int = REORDER_WINDOW_NS, ops_max: int = REORDER_OPS_MAX) -> None:
         self.window_ns = window_ns
         self.ops_max = ops_max
         self.late: dict[int, Process] = {}
-        """The first hundred ops that were not given out in their order, by index, and whose they are."""
-        self._held: list[Op] = []
+        """The first `LATE_MAX` ops that were released out of order, as index -> process."""
+        self._buffer: list[Op] = []
         """Sorted.  Ops come nearly in their order, so a new one belongs at the end or close to it."""
         self._keys: list[int] = []
         """The time, in ns, by which each of them is sorted."""
         self._first = 0
-        """Those before it were given out: to drop them one by one would move all others each time."""
+        """Ops before this position were released.  Removing them one by one would move all others each time."""
         self._ready: list[Op] = []
         self._now = -(1 << 62)
-        self._given = -(1 << 62)
-        self._reached: dict[Process, _Reached] = {}
+        self._released_key = -(1 << 62)
+        self._progress: dict[Process, _HostProgress] = {}
 
     def push(self, op: Op) -> None:
-        """Takes the next op of the file."""
+        """Adds the next op of the file."""
         key, host_time, keys = op.time, op.host_time, self._keys
         if host_time is not None:
-            reached = self._reached.get(op.process)
-            if reached is None:
-                self._reached[op.process] = _Reached(host_time, key)
-            elif host_time >= reached.pushed:
-                if key < reached.key:  # noqa: PLR1730 - twice as fast as max
-                    key = reached.key
-                reached.pushed, reached.key = host_time, key
+            progress = self._progress.get(op.process)
+            if progress is None:
+                self._progress[op.process] = _HostProgress(host_time, key)
+            elif host_time >= progress.pushed:
+                if key < progress.key:  # noqa: PLR1730 - twice as fast as max
+                    key = progress.key
+                progress.pushed, progress.key = host_time, key
         if key >= self._now:
             self._now = key
             keys.append(key)
-            self._held.append(op)
+            self._buffer.append(op)
         else:
             if key < self._now - self.window_ns:
-                self._give(self._old())  # so that it does not matter how often `pop_ready` is called
-            if key < self._given:
+                self._release(self._ready_end())  # so that it does not matter how often `pop_ready` is called
+            if key < self._released_key:
                 self._note_late(op)
-            place = bisect.bisect_right(keys, key, self._first)
-            keys.insert(place, key)
-            self._held.insert(place, op)
+            position = bisect.bisect_right(keys, key, self._first)
+            keys.insert(position, key)
+            self._buffer.insert(position, op)
         if len(keys) - self._first > self.ops_max:
-            self._give(self._old())
+            self._release(self._ready_end())
 
-    def pop_ready(self, most: int | None = None) -> list[Op]:
-        """The ops that are old enough for nothing to come before them any more.
+    def pop_ready(self, limit: int | None = None) -> list[Op]:
+        """Removes and returns the ops that are older than the window, sorted.
 
-        With `most`, it takes no more than that out of the window.  Call it until it returns none.
+        Args:
+            limit: Maximum number of ops to take out of the window.  With a limit, call it until it returns none.
         """
-        old = self._old()
-        self._give(old if most is None else min(old, self._first + most))
+        ready_end = self._ready_end()
+        self._release(ready_end if limit is None else min(ready_end, self._first + limit))
         ready, self._ready = self._ready, []
         return ready
 
     def pop_all(self) -> list[Op]:
-        self._give(len(self._keys))
+        """Removes and returns all remaining ops, sorted."""
+        self._release(len(self._keys))
         return self.pop_ready()
 
-    def _old(self) -> int:
-        """The place before which all ops are old enough."""
-        old = bisect.bisect_left(self._keys, self._now - self.window_ns, self._first)
-        return max(old, len(self._keys) - self.ops_max)
+    def _ready_end(self) -> int:
+        """The position before which all ops can be released."""
+        ready_end = bisect.bisect_left(self._keys, self._now - self.window_ns, self._first)
+        return max(ready_end, len(self._keys) - self.ops_max)
 
-    def _give(self, end: int) -> None:
-        """Gives out the ops before this place."""
+    def _release(self, end: int) -> None:
+        """Releases the ops before this position."""
         if end == self._first:
             return
-        ops = self._held[self._first : end]
+        ops = self._buffer[self._first : end]
         if self._ready:
             self._ready += ops
         else:
             self._ready = ops  # a copy would fetch each op from memory once more
-        self._given = max(self._given, self._keys[end - 1])
+        self._released_key = max(self._released_key, self._keys[end - 1])
         self._first = end
-        if end > TOGETHER:
-            del self._held[:end], self._keys[:end]
+        if end > DROP_BATCH:
+            del self._buffer[:end], self._keys[:end]
             self._first = 0
         for op in ops:
             host_time = op.host_time
             if host_time is not None:
-                reached = self._reached[op.process]
-                if host_time >= reached.given:
-                    reached.given = host_time
+                progress = self._progress[op.process]
+                if host_time >= progress.released:
+                    progress.released = host_time
                 else:
                     self._note_late(op)
 
@@ -141,7 +147,13 @@ class ReorderBuffer:
 
 
 def ordered(ops: Iterable[Op], window_ns: int = REORDER_WINDOW_NS, ops_max: int = REORDER_OPS_MAX) -> Iterator[Op]:
-    """`ops` in the order of `time`, as far as a bounded window can tell; see the rules above."""
+    """Yields `ops` sorted by `time`, as far as a bounded window allows.
+
+    Args:
+        ops: In the order of the file.
+        window_ns: How long an op is buffered, in nanoseconds of the run.
+        ops_max: Maximum number of buffered ops.
+    """
     order = ReorderBuffer(window_ns, ops_max)
     for op in ops:
         order.push(op)

@@ -1,13 +1,12 @@
-"""Reads a history as a stream.
+"""Reads a history as a stream (docs/history.md, "Format").
 
-1.  A last line that is cut (no newline at its end, and not a whole object) is what a crash leaves: the reader leaves it
-    out and says so in `History.notes`.  The writer leaves no cut line anywhere else, so that is an error; and so is a
-    cut line that is the only one, since nothing then shows that the file is a history at all.
-2.  Any other line that is not an op is a `HistoryError` that names file and line.  Nothing is skipped silently.
-3.  Indexes rise.  A gap in them is lines that somebody took out: the reader counts it in `History.missing` and
-    describes it in `History.notes`, and the verdict on such a history is at best `unknown`.
-4.  A history is a regular file.  A packed one is unpacked as it is read, and refused as soon as it unpacks to more than
-    `RATIO_MAX` times what was read of it: no history does, and nobody has to wait for ten gigabytes of nothing.
+1.  A crash can leave a truncated last line.  The reader skips it and records that in `History.notes`.  A truncated line
+    anywhere else is an error.  So is a truncated first line, since nothing then shows that the file is a history.
+2.  Any other line that is not an op raises a `HistoryError` with file and line.  Nothing is skipped silently.
+3.  Indexes increase.  A gap means that lines were removed: the reader counts them in `History.missing` and describes
+    them in `History.notes`, and the verdict is at best `unknown`.
+4.  A history is a regular file.  A gzip file is decompressed as it is read, and is refused as soon as it expands more
+    than `RATIO_MAX` times, which guards against decompression bombs.
 """
 
 from __future__ import annotations
@@ -29,43 +28,49 @@ LINE_BYTES_MAX = 16 << 20
 """Maximum length of a line.  A file without newlines is not read into memory as one line."""
 
 FILE_NAMES = ("history.jsonl", "history.jsonl.gz")
-"""Names that a history has in the folder of a run; a campaign packs the histories of runs that passed."""
+"""The names of a history in a run's folder.  A campaign compresses the histories of runs that passed."""
 
 RATIO_MAX = 200
-"""Maximum ratio of a history's size to that of its packed file.  Those of our runs have a ratio of 10 to 30."""
+"""Maximum compression ratio of a history.  Real ones have a ratio of 10 to 30."""
 _RATIO_AFTER_BYTES = 64 << 20
-"""Bytes that any packed file may unpack to: a few lines may be alike."""
+"""The ratio is checked only above this many decompressed bytes."""
 
-_PACKED_BYTES = 1 << 20
-"""Bytes of a packed file that are unpacked at a time where only its end is looked for."""
+_GZIP_CHUNK_BYTES = 1 << 20
+"""Bytes that are decompressed at a time while looking for the end of the file."""
 
 _CHUNK_BYTES = 1 << 15
 """Bytes read at a time.  Their ops fit into a processor's cache, and are checked while they are in it."""
 
 
 WHY_MAX = 400
-"""Maximum length of why a history cannot be read: what it quotes may be megabytes."""
+"""Maximum length of an error's explanation, which may quote megabytes of input."""
 
 
-def _sentence(why: str) -> str:
-    """`why` as one line of a bearable length, whatever bytes of the history it quotes."""
+def _one_line(why: str) -> str:
+    """Shortens `why` and escapes unprintable characters."""
     if len(why) > WHY_MAX:
         why = f"{why[: WHY_MAX // 2]} ... {why[-WHY_MAX // 2 :]}"
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in why)
 
 
 class HistoryError(Exception):
-    """A history that cannot be read: which file, which line (None: the file as a whole), and why."""
+    """A history cannot be read.
+
+    Args:
+        path: The file.
+        line: The line number, from 1; None if the problem concerns the whole file.
+        why: What is wrong.
+    """
 
     def __init__(self, path: str | Path, line: int | None, why: str) -> None:
-        why = _sentence(why)
+        why = _one_line(why)
         super().__init__(f"{path}:{line}: {why}" if line is not None else f"{path}: {why}")
         self.path = Path(path)
         self.line = line
         self.why = why
 
     def __reduce__(self) -> tuple[type[HistoryError], tuple[Path, int | None, str]]:
-        """So that it can be pickled: a pool of processes hands it over."""
+        """Lets the error be pickled, so that it can leave a worker process."""
         return HistoryError, (self.path, self.line, self.why)
 
 
@@ -73,9 +78,14 @@ _KINDS = {stat.S_IFDIR: "a folder", stat.S_IFIFO: "a pipe", stat.S_IFCHR: "a dev
 
 
 def open_file(path: str | Path, buffering: int = 0) -> IO[bytes]:
-    """A file to read; `buffering` as `open` takes it.
+    """Opens a regular file for reading bytes.
 
-    Raises OSError, also for what is no regular file: a pipe may never begin, or never end.
+    Args:
+        path: The file.
+        buffering: As for `open`.
+
+    Raises:
+        OSError: It cannot be opened, or is not a regular file.  A pipe could block forever.
     """
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     file = open(fd, "rb", buffering)  # noqa: SIM115 - it is returned
@@ -86,47 +96,57 @@ def open_file(path: str | Path, buffering: int = 0) -> IO[bytes]:
     return file
 
 
-class _Packed(gzip.GzipFile):
-    """A packed file, read to its end once.  Raises OSError where it unpacks to far more than any history does."""
+class _GzipFile(gzip.GzipFile):
+    """A gzip file that is read once.  Raises OSError if it expands far more than any history does."""
 
-    def __init__(self, packed: IO[bytes]) -> None:
-        super().__init__(fileobj=packed)
-        self._packed = packed
+    def __init__(self, compressed: IO[bytes]) -> None:
+        super().__init__(fileobj=compressed)
+        self._compressed = compressed
 
     def read(self, size: int | None = -1) -> bytes:
+        """Reads decompressed bytes.  Raises OSError once they exceed `RATIO_MAX` times the bytes consumed."""
         data = super().read(size)
-        if self.tell() > _RATIO_AFTER_BYTES and self.tell() > RATIO_MAX * self._packed.tell():
+        if self.tell() > _RATIO_AFTER_BYTES and self.tell() > RATIO_MAX * self._compressed.tell():
             raise OSError(errno.EFBIG, f"it unpacks to more than {RATIO_MAX} times its size, which no history does")
         return data
 
     def close(self) -> None:
+        """Closes the underlying file too."""
         super().close()
-        self._packed.close()
+        self._compressed.close()
 
 
 class History(Iterable[Op]):
-    """A history file, read as a stream: `for op in read(path)`.  What was noted is complete when the loop has ended."""
+    """The history file at `path`, read as a stream: `for op in read(path)`.
+
+    `notes`, `cut` and `missing` are complete once the loop has finished.  Iterating raises `HistoryError` at the first
+    line that is not an op.
+    """
 
     def __init__(self, path: str | Path) -> None:
         self.path = Path(path)
         self.notes: list[str] = []
-        """What was found wrong with the file and put right, in words."""
+        """The defects of the file that the reader worked around, as sentences."""
         self.cut = False
-        """The last line was cut, and left out."""
+        """Whether the last line was truncated, and therefore skipped."""
         self.missing = 0
         """How many indexes are missing."""
         self.decode_lines: Callable[[bytes], list[Op]] = decode_lines
-        """Tried first on all that is read.  What it refuses is read as any op."""
+        """The decoder that is tried first on each chunk.  What it rejects is decoded line by line."""
 
     def __iter__(self) -> Iterator[Op]:
         for ops in self.chunks():
             yield from ops
 
     def chunks(self) -> Iterator[list[Op]]:
-        """The same ops, some hundreds at a time: what is fastest to loop over."""
+        """Yields the ops a few hundred at a time, which is the fastest way to read them.
+
+        Raises:
+            HistoryError: The file cannot be read, or a line is not an op.
+        """
         self.notes, self.cut, self.missing = [], False, 0
         with self.open() as file:
-            line, after, tail = 1, -1, b""
+            line, last_index, tail = 1, -1, b""
             while chunk := self._read(file, _CHUNK_BYTES):
                 end = chunk.rfind(b"\n") + 1
                 if not end:
@@ -139,21 +159,25 @@ class History(Iterable[Op]):
                 whole, tail = tail + memoryview(chunk)[:end], chunk[end:]
                 ops = self._decode(whole, line)
                 line += len(ops)
-                after = self._check_indexes(ops, after, line - len(ops))
+                last_index = self._check_indexes(ops, last_index, line - len(ops))
                 yield ops
-                del ops  # two of them at a time fit into no cache
+                del ops  # two chunks at a time would not fit into the cache
             if tail:
                 ops = self._decode_last(tail, line)
-                self._check_indexes(ops, after, line)
+                self._check_indexes(ops, last_index, line)
                 yield ops
 
     def open(self) -> IO[bytes]:
-        """The history's text, from its beginning; unpacked, where a campaign packed it."""
+        """Opens the history's text, decompressing it if its name ends in `.gz`.
+
+        Raises:
+            HistoryError: It cannot be opened.
+        """
         try:
             file = open_file(self.path)
         except OSError as error:
             raise HistoryError(self.path, None, f"cannot be read: {error.strerror}") from None
-        return cast(IO[bytes], _Packed(file)) if self.path.suffix == ".gz" else file
+        return cast(IO[bytes], _GzipFile(file)) if self.path.suffix == ".gz" else file
 
     def _read(self, file: IO[bytes], size: int) -> bytes:
         try:
@@ -161,11 +185,16 @@ class History(Iterable[Op]):
         except (gzip.BadGzipFile, EOFError, zlib.error):
             why = "cannot be unpacked: the packed file is damaged, or not all there"
             raise HistoryError(self.path, None, why) from None
-        except OSError as error:  # a disk that fails, a network file system that is gone, a packed file that is a trap
+        except OSError as error:  # a failing disk, a lost network file system, a decompression bomb
             raise HistoryError(self.path, None, f"cannot be read: {error.strerror}") from None
 
     def last(self) -> Op | None:
-        """The last op, as far as one is whole and not far from the file's end.  Raises OSError, HistoryError."""
+        """Returns the last complete op, or None if there is none near the end of the file.
+
+        Raises:
+            HistoryError: The file cannot be read.
+            OSError: The file is not seekable.
+        """
         for tail, whole in self._tails():
             lines = tail.split(b"\n")
             for line in reversed(lines if whole else lines[1:]):
@@ -174,11 +203,11 @@ class History(Iterable[Op]):
         return None
 
     def _tails(self) -> Iterator[tuple[bytes, bool]]:
-        """Longer and longer ends of the text, and of each whether it is all; of a packed file, read once, only one."""
+        """Yields ever longer tails of the text, each with whether it is the whole text.  A gzip file has only one."""
         with self.open() as file:
-            if isinstance(file, _Packed):
-                chunks, count = deque[bytes](maxlen=2 * LINE_BYTES_MAX // _PACKED_BYTES), 0
-                while chunk := self._read(file, _PACKED_BYTES):
+            if isinstance(file, _GzipFile):
+                chunks, count = deque[bytes](maxlen=2 * LINE_BYTES_MAX // _GZIP_CHUNK_BYTES), 0
+                while chunk := self._read(file, _GZIP_CHUNK_BYTES):
                     chunks.append(chunk)
                     count += 1
                 yield b"".join(chunks), count == len(chunks)
@@ -196,7 +225,7 @@ class History(Iterable[Op]):
         try:
             return self.decode_lines(whole)
         except JSON_ERRORS:
-            pass  # find the line, or the field that is new to us
+            pass  # find the bad line, or the unknown field
         return [self._decode_line(text, first_line + n) for n, text in enumerate(whole[:-1].split(b"\n"))]
 
     def _decode_line(self, text: bytes, line: int) -> Op:
@@ -217,30 +246,38 @@ class History(Iterable[Op]):
             self.notes.append(f"line {line} is cut ({len(tail)} bytes of it are there) and was left out")
             return []
 
-    def _check_indexes(self, ops: list[Op], after: int, first_line: int) -> int:
-        fitting = after
+    def _check_indexes(self, ops: list[Op], last_index: int, first_line: int) -> int:
+        expected = last_index
         for op in ops:
-            fitting += 1
-            if op.index != fitting:
+            expected += 1
+            if op.index != expected:
                 break
         else:
-            return fitting
+            return expected
         for n, op in enumerate(ops):
-            if op.index <= after:
+            if op.index <= last_index:
                 raise HistoryError(
-                    self.path, first_line + n, f"index {op.index} comes after index {after}; indexes rise by one a line"
+                    self.path,
+                    first_line + n,
+                    f"index {op.index} comes after index {last_index}; indexes rise by one a line",
                 )
             if op.index > TIME_MAX:
                 raise HistoryError(self.path, first_line + n, f"index {op.index} is above 2^60; no history is so long")
-            if op.index > after + 1:
-                self.missing += op.index - after - 1
+            if op.index > last_index + 1:
+                self.missing += op.index - last_index - 1
                 if len(self.notes) < 100:
-                    self.notes.append(f"indexes {after + 1} to {op.index - 1} are missing before line {first_line + n}")
-            after = op.index
-        return after
+                    self.notes.append(
+                        f"indexes {last_index + 1} to {op.index - 1} are missing before line {first_line + n}"
+                    )
+            last_index = op.index
+        return last_index
 
     def line_of(self, index: int) -> int:
-        """The number of the line that holds the op `index`, for error messages (reads the file again)."""
+        """Returns the line number, from 1, of the op with this index.  Reads the file again.
+
+        Raises:
+            KeyError: No op has this index.
+        """
         for line, op in enumerate(History(self.path), 1):
             if op.index == index:
                 return line
@@ -248,15 +285,26 @@ class History(Iterable[Op]):
 
 
 def read(path: str | Path) -> History:
-    """The ops of the history at `path` (the file, or a run's folder), in the file's order, as a stream.
+    """Opens a history for streaming, in the order of the file.
 
-    Raises HistoryError, when the loop reaches it, at the first line that is not an op.
+    Args:
+        path: A history file or a run's folder.
+
+    Raises:
+        HistoryError: There is no history at `path`.  Iterating raises it too, at the first line that is not an op.
     """
     return History(locate(path))
 
 
 def locate(path: str | Path) -> Path:
-    """The history that `path` means: the file itself, or `history.jsonl` (or `history.jsonl.gz`) in that folder."""
+    """Returns the history file that `path` refers to.
+
+    Args:
+        path: A history file, or a run's folder that holds one of `FILE_NAMES`.
+
+    Raises:
+        HistoryError: There is no history at `path`.
+    """
     path = Path(path)
     if path.is_dir():
         folder = path

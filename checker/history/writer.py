@@ -2,7 +2,7 @@
 
 1.  `append` writes an op whole, with one `write` to a file opened for appending, before it returns.  Nothing is
     buffered here, so a `kill -9` of the controller loses no op that `append` returned.
-2.  `append` takes back a write that fails half-way (the disk is full), so that a later op never lands on half a line;
+2.  `append` undoes a write that fails half-way (the disk is full), so that a later op never lands on half a line;
     it raises the error, and the index is not used up.
 
     with Writer(path) as history:
@@ -21,10 +21,16 @@ from onethrone.checker.history.op import Op, OpType, encode
 
 
 class Writer:
-    """Writes a new history.  `append` may be called from any thread; indexes follow the order of the calls."""
+    """Writes a new history.  `append` may be called from any thread; indexes follow the order of the calls.
+
+    Args:
+        path: The file to create.
+
+    Raises:
+        FileExistsError: The file exists.  A history is written only once.
+    """
 
     def __init__(self, path: str | Path) -> None:
-        """Creates the file.  Raises FileExistsError when there is one: a history is written once."""
         self.path = Path(path)
         self._lock = threading.Lock()
         self._fd = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
@@ -45,17 +51,21 @@ class Writer:
         error: str | None = None,
         more: dict[str, Any] | None = None,
     ) -> Op:
-        """Writes one op and returns it with its index.  It is in the file (not yet on the disk) when this returns.
+        """Writes one op.  The arguments are the fields of `Op`; all times are in nanoseconds.
 
-        Raises OSError when it cannot be written, and then nothing of it is in the file.
+        Returns:
+            The op with its index.  It is in the file, but only `sync` forces it to disk.
+
+        Raises:
+            OSError: The op cannot be written.  The file is then unchanged.
         """
         with self._lock:
             op = Op(self._next, time, process, type, f, value, host_time, time_error, server, error, more)
             line = encode(op)
             try:
-                left = memoryview(line)
-                while left:
-                    left = left[os.write(self._fd, left) :]
+                unwritten = memoryview(line)
+                while unwritten:
+                    unwritten = unwritten[os.write(self._fd, unwritten) :]
             except OSError:
                 os.ftruncate(self._fd, self._size)
                 raise
@@ -64,11 +74,16 @@ class Writer:
             return op
 
     def sync(self) -> None:
-        """Puts on the disk what was written so far: at the end of a phase, not for each op."""
+        """Forces everything written so far to disk.  Meant for the end of a phase, not for each op.
+
+        Raises:
+            OSError: The disk failed.
+        """
         with self._lock:
             os.fdatasync(self._fd)
 
     def close(self) -> None:
+        """Closes the file.  Later calls do nothing."""
         with self._lock:
             if self._fd >= 0:
                 os.close(self._fd)

@@ -1,1 +1,4 @@
-"""The promises, one file each."""
+"""The promises, one module each.  docs/history.md, "What must hold", states their rules.
+
+`base` has their interface, and `leadership` what `evidence` and `leader_history` share.
+"""

@@ -1,43 +1,43 @@
-"""Promise `convergence`: a majority that is up and can talk has one established leader within a stated bound.
+"""Promise `convergence`: a healthy majority has one established leader within a stated bound.
 
-The rule.  `ClusterState.majority` is the majority M that has to have a leader: all of M are fit, every pair in M hears
-each other both ways, and every other voter is down, paused, or cut from all of M in both directions.  M has *converged*
-when one member of M is established as leader, in broadcast, and every other member follows it, in broadcast and in its
-epoch, as far as they say.  As long as M has to have a leader, it is never without one for longer than the bound:
+The rule (docs/history.md, "convergence").  The *healthy majority* M (`ClusterState.majority`) is a quorum of healthy
+voters that all reach each other, while every other voter is down, paused, or cut from all of M in both directions.  M
+has *converged* when one member is the established leader, in broadcast, and every other member follows it in its epoch.
+M must never be without such a leader for longer than the bound.  This is the liveness that ZAB and Raft promise to a
+connected majority (Raft paper, sections 2 and 5.6), with a deadline:
 
     window:        |------------ M = {n1,n2,n3} has to have a leader -------|
     converged:             |====================|             |============|
     without:       |<-- a->|                    |<---- b ---->|                  a <= bound and b <= bound
 
-A *window* is the time in which one M has to have a leader without a break.  A step of the nemesis that fails is no
-break.  A window that ended before its bound, and without convergence, tests nothing and is counted as `short`.
+A *window* is an unbroken time with the same M.  A step of the nemesis that fails does not break it.  A window that ends
+before its bound, and without convergence, tests nothing and is counted as `short`.
 
-The time in which a member's host was starved is not held against M (`checker.excuses`), nor is the time that a second
-witness contradicts (`checker.cross_check`).  That M is not accused does not acquit it: `checker.time_account` does that.
+Time does not count against M while a member's host is starved (`checker.excuses`), or while a witness contradicts the
+reports (`checker.cross_check`).  The absence of a violation does not make M valid: `checker.time_account` decides that.
 
-Clock errors: a window begins at `ClusterState.settled`.  M *may have converged* while possibly current states of its
-members (`Spell`) make it so.  A stretch without a leader is a part of the window in which it never may have, so no
-error makes it longer, and an op that has nothing to do with M proves nothing.  A report may tell of a time that is over
-when it is sorted in, and may even have ended a window before the op that closed it.  So stretches are judged two
-minutes (`SETTLED_NS`) later.
+Clock errors: a window opens at `ClusterState.settled`.  M *may have converged* while the `RoleInterval`s of its members
+allow it.  Only the rest of the window counts as time without a leader, so no clock error can lengthen it.  A report may
+be about a time that has already passed when it is sorted in, and may even have ended a window before the op that closed
+it.  So stretches are judged two minutes (`SETTLED_NS`) later.
 
-A degraded link (loss, rate, delay, ...) between members of M suspends the promise: no window is open while one may be
-in force.  A degraded link between M and the rest changes nothing, since they are cut anyway.
+A degraded link (loss, rate, delay, ...) within M suspends the promise: no window is open while one may be active.  A
+degraded link between M and the rest changes nothing, since they are cut anyway.
 
 The bound is the run's `bounds.convergence_s`.  In a history that does not state it (version 0.1) it is
 
     3 * init_limit * tick + sync_limit * tick + max_notification_interval + 1 s
 
 The servers need `sync_limit` ticks to notice that an old leader or an old quorum is gone.  The longest pause between
-two notifications of one LOOKING server follows; after it each has heard the vote of each other.  Then come discovery,
+two notifications of one LOOKING server follows; after it, each has every other one's vote.  Then come discovery,
 its acknowledgement and that of NEWLEADER, each of which waits at most `init_limit` ticks before the attempt is given
 up.  The last second is for finalizeWait (200 ms) and busy hosts.  An attempt that fails for one straggler is covered by
 the same three waits.
 
-The end's two acts.  In phase `majority` some majority, and in phase `everyone` all voters together, must have been
-seen converged while they had to have a leader: while no op of the nemesis was under way, after the last fault that
-began in the act, and in `everyone` when no fault had an effect any more.  Otherwise the run showed little (an ensemble
-that nothing has broken yet), and the result is unknown.
+A run ends with two recovery phases.  In majority recovery (phase `majority`) some healthy majority must be seen
+converged, and in full recovery (phase `everyone`) all voters together.  That counts only while no step of the nemesis
+is pending, after the last fault that starts in the phase, and, in full recovery, when no fault has any effect left.
+Otherwise the run has not shown that the ensemble recovers, and the result is unknown.
 
 Memory: the windows and the states (at most 200 of a server) of the last four minutes.
 """
@@ -47,26 +47,27 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final, NamedTuple
 
-from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.cluster_state import ClusterState, ServerStates
+from onethrone.checker.cross_check import SuspectedViolation
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
-from onethrone.checker.intervals import Spell
-from onethrone.checker.results import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
-from onethrone.checker.schema import EVERY, RunOp
-from onethrone.checker.servers import FOR_EVER, Servers, Serves, may_follow
-from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, Suspect, TimeAccount, overlaps
+from onethrone.checker.intervals import FOREVER, LeaderRef, RoleInterval, may_follow
+from onethrone.checker.promises.base import CLUSTER_CHANGES
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations, seconds, withdrawn
+from onethrone.checker.schema import SORTED_TYPES, RunOp
+from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, TimeAccount, overlaps
 
-ACTS: Final = ("majority", "everyone")
+RECOVERY_PHASES: Final = ("majority", "everyone")
 
 SETTLED_NS = 120 * 1_000_000_000
-"""After this time nothing more is learned of an instant.  A report that may tell of an earlier one withdraws all
-violations."""
+"""An instant is judged this long afterwards.  A report that may be older still withdraws all violations."""
 
 WINDOWS_MAX = 10_000
 """Maximum number of windows that wait for their judgement."""
 
 
 def bound_ns(run: RunOp) -> int:
+    """Returns the run's bound for convergence in nanoseconds: the stated one, or else the formula above."""
     if run.bounds.convergence_s is not None:
         return round(run.bounds.convergence_s * 1e9)
     settings = run.settings
@@ -77,30 +78,30 @@ def bound_ns(run: RunOp) -> int:
 ENDED, RECOVERED = "until the history ended", "until they had one"
 
 
-class Picture(NamedTuple):
-    """The world when a stretch without a leader seemed to last longer than the bound."""
+class Snapshot(NamedTuple):
+    """The servers and faults at `time`, in ns, when a stretch without a leader seemed to exceed the bound."""
 
     time: int
-    servers: Servers
+    servers: ServerStates
     faults: list[dict[str, Any]]
 
 
 class Window:
-    """The time in which one majority has to have a leader."""
+    """An unbroken time, from `start` in ns, in which the same majority must have a leader."""
 
     def __init__(self, majority: frozenset[str], start: int, op_index: int) -> None:
         self.majority = majority
         self.opened = start
-        self.without_since = start
+        self.leaderless_since = start
         """The run time, in ns, at which the last stretch without a leader that was not judged yet began, or may end."""
-        self.without_op = op_index
-        self.closed = FOR_EVER
+        self.leaderless_op = op_index
+        self.closed = FOREVER
         """The run time, in ns, at which it may have been over."""
-        self.closed_heard = FOR_EVER
+        self.closed_reported = FOREVER
         """The run time, in ns, that the history had reached when it was closed."""
         self.closed_op: int | None = None
-        self.pictures: list[Picture] = []
-        self.ever = False
+        self.snapshots: list[Snapshot] = []
+        self.may_have_converged = False
         """Whether it may have converged at some time."""
         self.accused = False
         self.failed_steps: list[Excuse] = []
@@ -108,52 +109,61 @@ class Window:
         """`ClusterState.events` when an `invoke` closed it; it goes on if that step fails."""
 
 
-class Leaderless(Suspect):
-    """A time in which a majority never may have converged, and that is longer than the bound."""
+class LeaderlessPeriod(SuspectedViolation):
+    """A part of a window, longer than the bound, in which the majority cannot have converged."""
 
     def __init__(self, window: Window, until: int) -> None:
-        super().__init__(window.majority, window.without_since, until, window.failed_steps)
-        self.first_op = window.without_op
+        super().__init__(window.majority, window.leaderless_since, until, window.failed_steps)
+        self.first_op = window.leaderless_op
         self.ops: list[int] = []
         self.faults: list[dict[str, Any]] = []
         self.ended = ""
-        """What ended it, in words."""
-        self.why = ""
-        """What the members were doing, in words."""
-        self.spells: dict[str, list[Spell]] = {}
-        """Whom each member reported to serve, and when; only where witnesses are consulted."""
+        """What ended it, for the message."""
+        self.description = ""
+        """What the members were doing, for the message."""
+        self.intervals: dict[str, list[RoleInterval]] = {}
+        """The reported roles of each member; only in a run that is cross-checked."""
 
     def contradicted_by_status(self, answer: Op) -> bool:
-        role, serves = answer.value["role"], (answer.value.get("leader"), answer.value.get("epoch"))
+        """Whether the server claims a role, leader or epoch that none of its reports allows at that time."""
+        role, leader_ref = answer.value["role"], (answer.value.get("leader"), answer.value.get("epoch"))
         return role in ("LEADING", "FOLLOWING") and not any(
-            spell.leads is (role == "LEADING") and _same_leader(serves, spell.serves)
-            for spell in self._spells(str(answer.process), answer.earliest, answer.latest)
+            interval.leads is (role == "LEADING") and _same_leader(leader_ref, interval.leader_ref)
+            for interval in self._intervals(str(answer.process), answer.earliest, answer.latest)
         )
 
     def contradicted_by_write(self, server: str, invoked: int, acknowledged: int) -> bool:
-        leaders = [spell for host in self.hosts for spell in self._spells(host, invoked, acknowledged) if spell.leads]
-        own = self._spells(server, invoked, acknowledged)
-        return not any(may_follow(spell.serves, lead.serves) for spell in own for lead in leaders)
+        """Whether, by the reports, the server had no leader among the members while the write was in progress."""
+        leaders = [
+            interval
+            for host in self.hosts
+            for interval in self._intervals(host, invoked, acknowledged)
+            if interval.leads
+        ]
+        own = self._intervals(server, invoked, acknowledged)
+        return not any(may_follow(interval.leader_ref, lead.leader_ref) for interval in own for lead in leaders)
 
-    def _spells(self, host: str, since: int, until: int) -> list[Spell]:
-        return [spell for spell in self.spells[host] if spell.since <= until and spell.until >= since]
+    def _intervals(self, host: str, since: int, until: int) -> list[RoleInterval]:
+        return [interval for interval in self.intervals[host] if interval.since <= until and interval.until >= since]
 
 
-def _same_leader(one: Serves, other: Serves) -> bool:
+def _same_leader(one: LeaderRef, other: LeaderRef) -> bool:
     return all(a is None or b is None or a == b for a, b in zip(one, other, strict=True))
 
 
 class Convergence:
+    """Checks `convergence` for the group whose state is `cluster`."""
+
     name = "convergence"
-    takes: tuple[type, ...] = EVERY
-    states = OF_THE_WORLD
+    op_types: tuple[type, ...] = SORTED_TYPES
+    state_filter = CLUSTER_CHANGES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
         self.bound_ns = bound_ns(cluster.run)
         self.account = TimeAccount(cluster, self.bound_ns)
-        self.suspects: list[Leaderless] = []
-        self.more = 0
+        self.suspects: list[LeaderlessPeriod] = []
+        self.overflow = 0
         """Suspects beyond those that are kept."""
         self.window: Window | None = None
         self.closed: deque[Window] = deque()
@@ -162,72 +172,73 @@ class Convergence:
         self.short = 0
         self.proving = 0
         self.longest_ns = 0
-        self.shown: set[str] = set()
-        """The acts of the end in which a majority was seen converged after the act's faults held."""
-        self.blurred: int | None = None
-        """The index of a report that may tell of a time more than `SETTLED_NS` before."""
+        self.recovered_phases: set[str] = set()
+        """The recovery phases in which a majority was seen converged after the phase's last fault started."""
+        self.imprecise_op: int | None = None
+        """The index of a report that may be more than `SETTLED_NS` older than the ops sorted before it."""
         self._majority: frozenset[str] | None = None
         self._leaders_revision = -1
         self._converged = False
         """Whether the majority had converged at `_leaders_revision`."""
 
     def feed(self, op: Op) -> None:
+        """Processes the next op; see `ReportPromise.feed`."""
         cluster = self.cluster
         self.account.feed(op)
-        if self.shown and op.type == "invoke" and op.value.step == "start":
-            self.shown.discard(str(cluster.fault_state.phase))
+        if self.recovered_phases and op.type == "invoke" and op.value.step == "start":
+            self.recovered_phases.discard(str(cluster.fault_state.phase))
         if op.time - (op.time_error or 0) < cluster.now:
-            self._look_back(op)
-        if cluster.before is not None:
-            if self.window is not None and len(self.window.pictures) < VIOLATIONS_MAX:
-                self.window.pictures.append(Picture(op.time, *cluster.before))
-            cluster.before = None
+            self._shorten_closed_windows(op)
+        if cluster.due_snapshot is not None:
+            if self.window is not None and len(self.window.snapshots) < VIOLATIONS_MAX:
+                self.window.snapshots.append(Snapshot(op.time, *cluster.due_snapshot))
+            cluster.due_snapshot = None
         if (
             self.window is not None
             and (op.f != "state" or op is cluster.joined)
-            and cluster.overtakes_a_stop(op, self.window.opened)
+            and cluster.may_precede_a_stop(op, self.window.opened)
         ):
             self._close(op)
             self._majority = None
         if self._majority is not cluster.majority:
             self._open_or_close(op)
-        if cluster.now > cluster.look_after:
-            cluster.look_after = cluster.now + SETTLED_NS
+        if cluster.now > cluster.next_review:
+            cluster.next_review = cluster.now + SETTLED_NS
             self._judge_until(cluster.now - SETTLED_NS)
         if self.window is not None and (self._leaders_revision != cluster.leaders_revision or self._converged):
             self._watch(self.window, op)
 
     def _watch(self, window: Window, op: Op) -> None:
-        """Notes whether the majority has converged: for the picture of a violation, and for the acts of the end."""
+        """Notes whether the majority has converged, to schedule a snapshot and to track the recovery phases."""
         cluster = self.cluster
         if self._leaders_revision != cluster.leaders_revision:
             before, opened = self._converged, self._leaders_revision < 0
             self._leaders_revision = cluster.leaders_revision
             self._converged = self.account.converged
             if self._converged:
-                cluster.picture_due = FOR_EVER
+                cluster.snapshot_due = FOREVER
             elif before or opened:
-                since = window.without_since if opened else op.latest
-                cluster.picture_due = since + self.bound_ns
+                since = window.leaderless_since if opened else op.latest
+                cluster.snapshot_due = since + self.bound_ns
         fault_state = cluster.fault_state
-        if self._converged and fault_state.phase in ACTS and not fault_state.under_way:
+        if self._converged and fault_state.phase in RECOVERY_PHASES and not fault_state.unanswered:
             whole = len(window.majority) == len(cluster.voters) and not fault_state.possible
             if whole or fault_state.phase == "majority":
-                self.shown.add(str(fault_state.phase))
+                self.recovered_phases.add(str(fault_state.phase))
 
-    def _look_back(self, op: Op) -> None:
-        """Takes an op that may have happened before those that are sorted ahead of it."""
+    def _shorten_closed_windows(self, op: Op) -> None:
+        """Handles an op that may have happened before those that are sorted ahead of it."""
         cluster, host = self.cluster, str(op.process)
         if op.f in ("stored", "recovered") or host not in cluster.voters:  # no other clock has a part in it
             return
         if cluster.now - op.earliest > SETTLED_NS:
-            self.blurred = op.index
+            self.imprecise_op = op.index
             return
         if op.f == "state" and op is not cluster.joined:
             return
         earliest = cluster.earliest(op)
         for window in reversed(self.closed):
-            if window.closed_heard <= earliest:
+            if window.closed_reported <= earliest:
                 break
             if earliest < window.closed and cluster.interrupts(op, window.majority):
                 window.closed, window.closed_op = earliest, op.index
@@ -252,7 +263,7 @@ class Convergence:
         if self.cluster.now - window.closed > FAILED_STEP_MAX_NS or len(window.failed_steps) >= SPANS_MAX:
             return None
         window.failed_steps.append(Excuse(window.closed, start, False))
-        window.closed = window.closed_heard = FOR_EVER
+        window.closed = window.closed_reported = FOREVER
         return self.closed.pop()
 
     def _close(self, op: Op | None) -> None:
@@ -260,42 +271,44 @@ class Convergence:
         cluster, window = self.cluster, self.window
         assert window is not None
         window.closed, window.closed_op = (cluster.end, None) if op is None else (op.earliest, op.index)
-        window.closed_heard = cluster.now
+        window.closed_reported = cluster.now
         window.events = cluster.events if op is not None and op.type == "invoke" else -1
         self.closed.append(window)
         self.window = None
-        self.cluster.picture_due = FOR_EVER
+        self.cluster.snapshot_due = FOREVER
         if len(self.closed) > WINDOWS_MAX:
-            self._conclude(self.closed.popleft())
+            self._judge_window(self.closed.popleft())
 
     def _judge_until(self, time: int) -> None:
         """Judges what was before this time, in ns: no report changes it any more."""
         while self.closed and self.closed[0].closed <= time:
-            self._conclude(self.closed.popleft())
+            self._judge_window(self.closed.popleft())
         if self.window is not None:
-            self._account(self.window, time)
+            self._judge_stretches(self.window, time)
         waiting = [*self.closed, *([self.window] if self.window is not None else [])]
-        self.cluster.spells.forget(min([time, *(window.without_since for window in waiting)]))
+        self.cluster.intervals.forget(min([time, *(window.leaderless_since for window in waiting)]))
 
-    def _account(self, window: Window, until: int) -> None:
+    def _judge_stretches(self, window: Window, until: int) -> None:
         """Judges the stretches without a leader that ended before this time, in ns."""
-        spells = self.cluster.spells
-        window.without_since = max(window.without_since, spells.lost_until)
-        for began, began_op, ended, ended_op in spells.may_have_converged(window.majority, window.without_since, until):
-            window.ever = True
+        intervals = self.cluster.intervals
+        window.leaderless_since = max(window.leaderless_since, intervals.dropped_until)
+        for began, began_op, ended, ended_op in intervals.may_have_converged(
+            window.majority, window.leaderless_since, until
+        ):
+            window.may_have_converged = True
             self._judge(window, began, began_op, RECOVERED)
-            if min(ended, until) >= window.without_since:
-                window.without_since = min(ended, until)
+            if min(ended, until) >= window.leaderless_since:
+                window.leaderless_since = min(ended, until)
                 if ended <= until and ended_op is not None:
-                    window.without_op = ended_op
+                    window.leaderless_op = ended_op
 
-    def _conclude(self, window: Window) -> None:
+    def _judge_window(self, window: Window) -> None:
         """Judges a window that is over."""
-        self._account(window, window.closed)
+        self._judge_stretches(window, window.closed)
         self._judge(
             window, window.closed, window.closed_op, ENDED if window.closed_op is None else "until the majority changed"
         )
-        if window.ever:
+        if window.may_have_converged:
             self.proving += 1
         elif not window.accused:
             self.short += 1
@@ -303,37 +316,40 @@ class Convergence:
     def _judge(self, window: Window, now: int, op_index: int | None, ended: str) -> None:
         """Keeps the stretch without a leader that lasted until `now`, if it is longer than the bound."""
         cluster = self.cluster
-        until = min(now, cluster.knowledge_ends)
-        if until - window.without_since <= self.longest_ns:
+        until = min(now, cluster.horizon)
+        if until - window.leaderless_since <= self.longest_ns:
             return
-        suspect = Leaderless(window, until)
+        suspect = LeaderlessPeriod(window, until)
         waited_ns = max((wait.waited_ns for wait in suspect.waits(cluster, self.bound_ns)), default=0)
         if waited_ns <= self.bound_ns:
             self.longest_ns = max(self.longest_ns, waited_ns)
             return
         window.accused = True
         if len(self.suspects) >= SPANS_MAX:
-            self.more += 1
+            self.overflow += 1
             return
         members = sorted(window.majority, key=cluster.run.sid)
-        servers, suspect.faults = self._picture(window)
-        suspect.ended, suspect.why = ended if until == now else ENDED, _why(servers, members, suspect.faults)
-        suspect.ops = [window.without_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
+        servers, suspect.faults = self._snapshot(window)
+        suspect.ended, suspect.description = (
+            ended if until == now else ENDED,
+            _describe_members(servers, members, suspect.faults),
+        )
+        suspect.ops = [window.leaderless_op, *(servers.state_ops[h] for h in members if h in servers.state_ops)]
         suspect.ops += [] if op_index is None else [op_index]
         if cluster.run.complete_reports is False:
-            suspect.spells = {host: list(cluster.spells.kept[host]) for host in members}
+            suspect.intervals = {host: list(cluster.intervals.by_host[host]) for host in members}
         self.suspects.append(suspect)
 
-    def _picture(self, window: Window) -> tuple[Servers, list[dict[str, Any]]]:
-        """The world in the stretch that began last, or as near to it as there is a picture."""
-        taken = [p for p in window.pictures if window.without_since < p.time]
-        for picture in taken[:1] or window.pictures[-1:]:
-            return picture.servers, picture.faults
-        return self.cluster.picture(), self.cluster.faults_now()
+    def _snapshot(self, window: Window) -> tuple[ServerStates, list[dict[str, Any]]]:
+        """Returns the servers and faults during the latest stretch, or from the nearest snapshot."""
+        later = [p for p in window.snapshots if window.leaderless_since < p.time]
+        for snapshot in later[:1] or window.snapshots[-1:]:
+            return snapshot.servers, snapshot.faults
+        return self.cluster.snapshot(), self.cluster.active_faults()
 
     @property
     def violations(self) -> Violations:
-        """As far as the ops that are judged so far show them."""
+        """The violations in the time that has been judged so far."""
         violations = Violations(self.name)
         for suspect in self.suspects:
             members = sorted(suspect.hosts, key=self.cluster.run.sid)
@@ -342,7 +358,7 @@ class Convergence:
                     ended = suspect.ended if wait.until == suspect.until else "and longer"
                     message = (
                         f"{', '.join(members)} had no common leader for {seconds(wait.until - wait.since)} s ({ended}; "
-                        f"{wait.terms(self.bound_ns)}; from op {suspect.first_op}): {suspect.why}"
+                        f"{wait.describe_bound(self.bound_ns)}; from op {suspect.first_op}): {suspect.description}"
                     )
                     span, numbers = (wait.since, wait.until), wait.numbers(self.bound_ns)
                     if ended == RECOVERED:
@@ -350,19 +366,20 @@ class Convergence:
                     violations.add(
                         "no-leader", message, suspect.ops, members, suspect.faults, wait.overdue_at, span, **numbers
                     )
-        violations.count += self.more if violations.kept else 0
+        violations.count += self.overflow if violations.listed else 0
         return violations
 
-    def close(self) -> list[Leaderless]:
-        """Judges what is left, since the history is at its end.  Returns the suspects, for the witnesses."""
+    def close(self) -> list[LeaderlessPeriod]:
+        """Judges the remaining windows at the end of the history.  Returns the suspects, for cross-checking."""
         if self.window is not None:
             self._close(None)
         while self.closed:
-            self._conclude(self.closed.popleft())
+            self._judge_window(self.closed.popleft())
         self.account.close(self.cluster.now)
         return self.suspects
 
     def finish(self) -> Result:
+        """Returns the result, after the last op."""
         self.close()
         violations, account = self.violations, self.account
         waits = [wait.waited_ns for suspect in self.suspects for wait in suspect.waits(self.cluster, self.bound_ns)]
@@ -376,54 +393,55 @@ class Convergence:
             "account_s": {state: seconds(total_ns) for state, total_ns in account.totals_ns.items()},
         }
         reasons = [*self._doubts(), *account.boot_reasons()]
-        for act, who in zip(ACTS, ("no majority", "no ensemble with all voters fit"), strict=True):
-            if act not in self.shown:
-                message = f"in phase {act!r} {who} was seen with an established leader while it had to have one"
+        for phase, subject in zip(RECOVERY_PHASES, ("no majority", "no ensemble with all voters fit"), strict=True):
+            if phase not in self.recovered_phases:
+                message = f"in phase {phase!r} {subject} was seen with an established leader while it had to have one"
                 reasons.append(Reason("no-recovery", message))
-        if self.blurred is not None:
-            message = f"op {self.blurred} may be more than {seconds(SETTLED_NS)} s older than ops that precede it"
+        if self.imprecise_op is not None:
+            message = f"op {self.imprecise_op} may be more than {seconds(SETTLED_NS)} s older than ops that precede it"
             reasons.append(cause := Reason("clock-error", message))
-            reasons += [withdrawn(violation, cause) for violation in violations.kept]
+            reasons += [withdrawn(violation, cause) for violation in violations.listed]
             violations = Violations(self.name)
         untested = "" if self.proving or self.suspects else "no healthy majority lasted until it had a leader"
         return violations.result(stats, reasons, untested)
 
     def _doubts(self) -> list[Reason]:
-        """Why the long stretches that no violation covers are not acquitted either."""
+        """Returns a reason for each long stretch that is neither a violation nor explained."""
         cluster, bound_ns, stretches = self.cluster, self.bound_ns, self.account.stretches
         cleared = [s for s in self.suspects if all(wait.overdue_at is None for wait in s.waits(cluster, bound_ns))]
         reasons = [
-            s.contradiction(cluster, f"by their reports, {_named(s.hosts)} had no common leader") for s in cleared
+            s.contradiction(cluster, f"by their reports, {_list_hosts(s.hosts)} had no common leader") for s in cleared
         ]
         suspected = [
             (suspect.since, suspect.until) for suspect in self.suspects if suspect.witness or suspect not in cleared
         ]
         reasons += [
-            stretch.doubt(cluster, bound_ns, f"{_named(stretch.hosts)} had no common leader")
+            stretch.reason_if_unexplained(cluster, bound_ns, f"{_list_hosts(stretch.hosts)} had no common leader")
             for stretch in stretches
             if not overlaps(stretch, suspected)
         ]
-        if self.more or len(stretches) > SPANS_MAX:
+        if self.overflow or len(stretches) > SPANS_MAX:
             reasons.insert(0, Reason("too-many", f"only the first {SPANS_MAX} long stretches were judged"))
         return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]
 
 
-def _named(hosts: frozenset[str]) -> str:
+def _list_hosts(hosts: frozenset[str]) -> str:
     return ", ".join(sorted(hosts))
 
 
-def _why(servers: Servers, members: list[str], faults: list[dict[str, Any]]) -> str:
-    """What the members were doing when the bound ran out, and which faults were on those outside whom they followed."""
+def _describe_members(servers: ServerStates, members: list[str], faults: list[dict[str, Any]]) -> str:
+    """Describes the members when the bound expired, and the faults on any outside leader that they followed."""
     leaders = [host for host in servers.leading if host in members]
     if len(leaders) == 1:
-        apart = [host for host in members if host != leaders[0] and not servers.follows(host, leaders[0])]
-        return f"{servers.describe(leaders[0])}, but {', '.join(apart)} did not follow it ({servers.doing(apart)})"
+        non_followers = [host for host in members if host != leaders[0] and not servers.follows(host, leaders[0])]
+        states = servers.describe(non_followers)
+        return f"{servers.describe(leaders)}, but {', '.join(non_followers)} did not follow it ({states})"
     head = "none of them leads" if not leaders else f"{len(leaders)} of them lead"
-    followed = dict.fromkeys(servers.followed(host) for host in members)
+    followed = dict.fromkeys(servers.leader_of(host) for host in members)
     outside = [
         f"{host} is under {fault['f']} {fault['fault']}"
         for host in followed
         for fault in faults
         if host not in members and host in fault["hosts"] and fault["surely"]
     ]
-    return "; ".join([f"{head}: {servers.doing(members)}", *outside])
+    return "; ".join([f"{head}: {servers.describe(members)}", *outside])

@@ -1,12 +1,13 @@
 """Promise `durability`: a value that was acknowledged or read is in every final read.
 
-Clients create values; each is a number that one create of the run uses.
+The rule (docs/history.md, "durability") is that of Jepsen's set test, and follows from ZAB's and Raft's promise that a
+committed entry survives every change of leader.  Clients create values, each a number that is used once in the run.
 
 *   A value is *committed* once its create was acknowledged (`ok`), or once any read returned it: even if nobody
     acknowledged it, it was committed by then.  It stays committed, whatever comes later.
 *   A *final read* is a `read-all` of one server, after a sync, that a client invoked in phase `everyone` or `end`.  It
     has to return every value that was committed when it was invoked.  Every one counts.  An `ok` without an `invoke` by
-    the same client of the same server (or a second `ok`) is none: nobody knows what was committed when it was invoked.
+    the same client of the same server (or a second `ok`) is not final, since its time of invocation is unknown.
 *   No read, final or not, returns a value that no client tried to create before, nor one whose create ended as `fail`:
     that promises that it did not happen (Jepsen calls such a read aborted).
 *   A read of one key returns that key, or null.  Null is never held against a server: ZooKeeper's reads may be stale.
@@ -53,8 +54,8 @@ PROVEN_MAX = 10
 Ranges = list[tuple[int, int]]
 
 
-class Values:
-    """What is known of each value, one byte each, in pages."""
+class ValueTable:
+    """The status of every value, one byte each, in pages."""
 
     def __init__(self) -> None:
         self.pages: dict[int, bytearray] = {}
@@ -96,13 +97,13 @@ class Values:
         """The committed values that `ranges` do not cover, in order."""
         for number, begin, end in self.outside(ranges):
             page = self.pages[number]
-            places: list[int] = []
-            for what in COMMITTED:
-                at = page.find(what, begin, end)
+            positions: list[int] = []
+            for old_status in COMMITTED:
+                at = page.find(old_status, begin, end)
                 while at >= 0:
-                    places.append(at)
-                    at = page.find(what, at + 1, end)
-            for at in sorted(places):
+                    positions.append(at)
+                    at = page.find(old_status, at + 1, end)
+            for at in sorted(positions):
                 yield (number << _PAGE_BITS) + at
 
     def untried_inside(self, ranges: Ranges) -> tuple[int, list[int]]:
@@ -111,44 +112,45 @@ class Values:
         for number, begin, end in self.inside(ranges):
             page = self.pages[number]
             count -= end - begin - page.count(UNTRIED, begin, end)
-        named: list[int] = []
+        sample: list[int] = []
         if count:
             for first, last in ranges:
                 for value in range(first, last + 1):
                     if self[value] == UNTRIED:
-                        named.append(value)
-                        if len(named) == min(count, LISTED_MAX):
-                            return count, named
-        return count, named
+                        sample.append(value)
+                        if len(sample) == min(count, LISTED_MAX):
+                            return count, sample
+        return count, sample
 
     def commit(self, ranges: Ranges) -> tuple[list[int], list[int]]:
-        """Commits every value of `ranges` that somebody tried; returns those that were not committed before, and those
-        of them whose create failed."""
-        newly: list[int] = []
+        """Commits the tried values in `ranges`.  Returns the newly committed ones, and those whose create failed."""
+        new_values: list[int] = []
         failed: list[int] = []
         for number, begin, end in self.inside(ranges):
             page = self.pages[number]
-            for what, then in ((TRIED, READ), (FAILED, ABORTED)):
-                at = page.find(what, begin, end)
+            for old_status, new_status in ((TRIED, READ), (FAILED, ABORTED)):
+                at = page.find(old_status, begin, end)
                 while at >= 0:
-                    page[at] = then
-                    newly.append((number << _PAGE_BITS) + at)
-                    if what == FAILED:
-                        failed.append(newly[-1])
-                    at = page.find(what, at + 1, end)
-        return newly, sorted(failed)
+                    page[at] = new_status
+                    new_values.append((number << _PAGE_BITS) + at)
+                    if old_status == FAILED:
+                        failed.append(new_values[-1])
+                    at = page.find(old_status, at + 1, end)
+        return new_values, sorted(failed)
 
 
-class FinalRead:
+class IncompleteRead:
     """A final read, and the values that it lacks."""
 
-    def __init__(self, op: Op, missing: int, named: list[int]) -> None:
+    def __init__(self, op: Op, missing: int, sample: list[int]) -> None:
         self.op = op
         self.missing = missing
-        self.named = named
+        self.sample = sample
 
 
 class Durability:
+    """Checks `durability` over the ops of clients.  `cluster` supplies the ensemble and the faults."""
+
     name = "durability"
 
     def __init__(self, cluster: ClusterState) -> None:
@@ -156,7 +158,7 @@ class Durability:
         self.violations = Violations(self.name)
         self.servers: frozenset[str | None] = frozenset({*cluster.run.ensemble, None})
         """What the `server` of an op may be."""
-        self.values = Values()
+        self.values = ValueTable()
         self.acknowledged = 0
         self.tried = 0
         self.reads = 0
@@ -164,7 +166,7 @@ class Durability:
         """(client, server) -> the phase in which it invoked a read-all, and the values that were committed since."""
         self.final_reads: set[str] = set()
         """The servers that were read at the end."""
-        self.lacking: list[FinalRead] = []
+        self.incomplete_reads: list[IncompleteRead] = []
         """Final reads that lack values, the first hundred."""
         self.phantoms: list[tuple[Op, int, list[int]]] = []
         """Reads of values that nobody tried: the op, how many values, and the first of them."""
@@ -172,14 +174,22 @@ class Durability:
         """Lost value -> the ops that show it to be committed."""
 
     def feed_clients(self, ops: Iterator[Op], phase: str | None, others: list[Op]) -> Op | None:  # noqa: PLR0912
-        """Takes what clients did in `phase`, in the order of the file, and puts the ops of servers and of the nemesis
-        among them into `others`.
+        """Consumes ops up to the next one of the controller, which may start another phase.
 
-        Returns the first op that is neither: one of the controller, which may begin another phase, or one of a client
-        with an `f` that is not ours; None when `ops` is at its end.  Raises ValueProblem with the index of the op.
-
-        `_take` has all the rules.  The loop itself deals with the ordinary create and read, which are the bulk of a
+        `_feed_client` has all the rules.  This loop inlines the ordinary create and read, which are the bulk of a
         history: a call for each would cost a third more.
+
+        Args:
+            ops: In the order of the file.
+            phase: The phase that they belong to.
+            others: Receives the ops of servers and of the nemesis.
+
+        Returns:
+            The op that it stopped at: the controller's, or a client's with an unknown `f`.  None when `ops` is
+            exhausted.
+
+        Raises:
+            InvalidValue: A client's op is malformed.  The error has its `index`.
         """
         tried = acknowledged = reads = 0
         pages, servers, open_reads = self.values.pages, self.servers, self.open_reads
@@ -217,7 +227,7 @@ class Durability:
                                 continue
                     except (KeyError, TypeError, ValueError):
                         pass  # no value that was acknowledged, or no value at all
-                if not self._take(op, phase):
+                if not self._feed_client(op, phase):
                     return op
                 if op.f == "create" and op.type != "info":
                     first, page = op.value & ~_IN_PAGE, self.values.page(op.value)
@@ -228,8 +238,8 @@ class Durability:
             self.acknowledged += acknowledged
         return None
 
-    def _take(self, op: Op, phase: str | None) -> bool:
-        """Takes an op of a client, unless its `f` is not ours.  Raises ValueProblem with the index of the op."""
+    def _feed_client(self, op: Op, phase: str | None) -> bool:
+        """Applies a client's op.  Returns False if its `f` is unknown.  Raises InvalidValue with the op's index."""
         try:
             if op.server not in self.servers:
                 raise InvalidValue(f'"server" has to be a host of the run\'s ensemble, not {op.server!r}')
@@ -239,8 +249,8 @@ class Durability:
                 self._read(op)
             elif op.f == "read-all":
                 self._read_all(op, phase)
-        except InvalidValue as problem:
-            problem.index = op.index
+        except InvalidValue as error:
+            error.index = op.index
             raise
         return op.f in ("create", "read", "read-all")
 
@@ -249,9 +259,9 @@ class Durability:
         if type(value) is not int or value < 0:
             raise InvalidValue(f"the value of 'create' has to be a number from 0 on, not {value!r}")
         page, at = self.values.page(value), value & _IN_PAGE
-        known = page[at]
+        status = page[at]
         if op.type == "invoke":
-            if known != UNTRIED:
+            if status != UNTRIED:
                 raise InvalidValue(
                     f"'create' of {value} was invoked or answered before; "
                     "a value is created once, and its invoke comes first"
@@ -259,22 +269,22 @@ class Durability:
             self.tried += 1
             page[at] = TRIED
         elif op.type == "ok":
-            _check_answer(value, known, (FAILED, ABORTED), "fail", "ok")
-            if known not in COMMITTED:
-                self._commit(value, known)
+            _check_answer(value, status, (FAILED, ABORTED), "fail", "ok")
+            if status not in COMMITTED:
+                self._commit(value, status)
             self.acknowledged += 1
             page[at] = ACKNOWLEDGED
         elif op.type == "fail":
-            _check_answer(value, known, (ACKNOWLEDGED,), "ok", "fail")
-            if known == READ:
+            _check_answer(value, status, (ACKNOWLEDGED,), "ok", "fail")
+            if status == READ:
                 self._aborted(op, [value])
-            page[at] = ABORTED if known in COMMITTED else FAILED
-        elif known == UNTRIED:
+            page[at] = ABORTED if status in COMMITTED else FAILED
+        elif status == UNTRIED:
             page[at] = TRIED  # an answer shows that it was invoked
 
-    def _commit(self, value: int, known: int) -> None:
+    def _commit(self, value: int, status: int) -> None:
         """A value that was not committed by then was read, or acknowledged."""
-        self.values.page(value)[value & _IN_PAGE] = ABORTED if known == FAILED else READ
+        self.values.page(value)[value & _IN_PAGE] = ABORTED if status == FAILED else READ
         for _, since in self.open_reads.values():
             since.append(value)
 
@@ -290,71 +300,74 @@ class Durability:
         if result is None:
             return
         page = self.values.pages.get(key >> _PAGE_BITS)
-        known = page[key & _IN_PAGE] if page is not None else UNTRIED
-        if known >= ABORTED and result == key:
+        status = page[key & _IN_PAGE] if page is not None else UNTRIED
+        if status >= ABORTED and result == key:
             return
         if result != key:
             message = f"a read of {key} returned {result} (op {op.index})"
             self._bad_read("garbage-read", message, op, 1)
-        elif known == UNTRIED:
+        elif status == UNTRIED:
             self._phantom(op, 1, [key])
-        elif known < ABORTED:
-            if known == FAILED:
+        elif status < ABORTED:
+            if status == FAILED:
                 self._aborted(op, [key])
-            self._commit(key, known)
+            self._commit(key, status)
 
     def _read_all(self, op: Op, phase: str | None) -> None:
         if op.type == "invoke":
             self.open_reads[op.process, op.server] = (phase, [])
             return
-        asked, since = self.open_reads.pop((op.process, op.server), (None, []))
+        invoked_phase, since = self.open_reads.pop((op.process, op.server), (None, []))
         if op.type != "ok":
             return
-        ranges = ranges_of(op.value)
+        ranges = parse_ranges(op.value)
         if op.server not in self.cluster.run.ensemble:
             raise InvalidValue(f"'read-all' needs \"server\", a host of the run's ensemble, not {op.server!r}")
         self.reads += 1
-        count, named = self.values.untried_inside(ranges)
+        count, sample = self.values.untried_inside(ranges)
         if count:
-            self._phantom(op, count, named)
-        if asked in ("everyone", "end"):
-            concurrent = set(since)
-            missing = 0
-            listed: list[int] = []
-            for value in self.values.committed_outside(ranges):
-                if value not in concurrent:
-                    missing += 1
-                    if len(listed) < LISTED_MAX:
-                        listed.append(value)
-            self.final_reads.add(str(op.server))
-            if missing and len(self.lacking) < LISTED_MAX:
-                self.lacking.append(FinalRead(op, missing, listed))
-        newly, failed = self.values.commit(ranges)
+            self._phantom(op, count, sample)
+        if invoked_phase in ("everyone", "end"):
+            self._check_final_read(op, ranges, set(since))
+        new_values, failed = self.values.commit(ranges)
         if failed:
             self._aborted(op, failed)
         for _, others in self.open_reads.values():
-            others.extend(newly)
+            others.extend(new_values)
+
+    def _check_final_read(self, op: Op, ranges: Ranges, concurrent: set[int]) -> None:
+        """`concurrent` are the values that were committed after the read was invoked, which it may lack."""
+        missing = 0
+        sample: list[int] = []
+        for value in self.values.committed_outside(ranges):
+            if value not in concurrent:
+                missing += 1
+                if len(sample) < LISTED_MAX:
+                    sample.append(value)
+        self.final_reads.add(str(op.server))
+        if missing and len(self.incomplete_reads) < LISTED_MAX:
+            self.incomplete_reads.append(IncompleteRead(op, missing, sample))
 
     def _aborted(self, op: Op, values: list[int]) -> None:
         """A read returned values whose create failed; `op` is that read, or the answer to the create after it."""
         verb = "was" if len(values) == 1 else "were"
-        named = f"{spell(values[:LISTED_MAX])}{', ...' if len(values) > LISTED_MAX else ''}"
-        message = f"{named} {verb} read although the create failed, which says that it did not happen (op {op.index})"
+        sample = f"{format_ranges(values[:LISTED_MAX])}{', ...' if len(values) > LISTED_MAX else ''}"
+        message = f"{sample} {verb} read although the create failed, which says that it did not happen (op {op.index})"
         self._bad_read("aborted-read", message, op, len(values))
 
     def _bad_read(self, code: str, message: str, op: Op, count: int) -> None:
         self.violations.add(code, message, [op.index], [op.server] if op.server else [], [], op.time, values=count)
 
-    def _phantom(self, op: Op, count: int, named: list[int]) -> None:
+    def _phantom(self, op: Op, count: int, sample: list[int]) -> None:
         if len(self.phantoms) < LISTED_MAX:
-            self.phantoms.append((op, count, named))
+            self.phantoms.append((op, count, sample))
 
     def lost(self) -> set[int]:
-        """The lost values for which `find_proofs` looks: nothing else needs a second reading of the history."""
-        return {value for read in self.lacking for value in read.named[:PROVEN_MAX]}
+        """Returns the lost values that need `find_proofs`.  If there are none, no second pass is needed."""
+        return {value for read in self.incomplete_reads for value in read.sample[:PROVEN_MAX]}
 
     def find_proofs(self, ops: Iterable[Op]) -> None:
-        """Finds, in the whole history read again, the ops that show the lost values to be committed."""
+        """Finds the ops that committed the lost values.  `ops` is the whole history, read a second time."""
         lost = self.lost()
         for op in ops:
             if op.type == "ok" and op.process.__class__ is int:
@@ -368,6 +381,7 @@ class Durability:
                             self.committed_at[value] = [op.index]
 
     def finish(self) -> Result:
+        """Returns the result, after the last op."""
         reasons = []
         if not self.acknowledged:
             reasons.append(Reason("no-writes", "no create was acknowledged"))
@@ -377,11 +391,11 @@ class Durability:
             unread = [host for host in self.cluster.voters if host not in self.final_reads]
             if unread:
                 reasons.append(Reason("no-final-read", f"no final read of {', '.join(unread)}", tuple(unread)))
-        for read in self.lacking:
-            ops = [read.op.index, *(index for value in read.named for index in self.committed_at.get(value, []))]
+        for read in self.incomplete_reads:
+            ops = [read.op.index, *(index for value in read.sample for index in self.committed_at.get(value, []))]
             message = (
                 f"{read.missing} committed value{'s are' if read.missing > 1 else ' is'} lost on {read.op.server}: "
-                f"{spell(read.named)}{', ...' if read.missing > len(read.named) else ''} "
+                f"{format_ranges(read.sample)}{', ...' if read.missing > len(read.sample) else ''} "
                 f"(acknowledged or read before, not in the final read, op {read.op.index})"
             )
             self.violations.add(
@@ -389,21 +403,21 @@ class Durability:
                 message,
                 ops,
                 [str(read.op.server)],
-                self.cluster.faults_now(),
+                self.cluster.active_faults(),
                 read.op.time,
                 lost=read.missing,
                 acknowledged=self.acknowledged,
             )
-        for op, count, named in self.phantoms:
-            words = f"{spell(named)}{', ...' if count > len(named) else ''}"
-            failed = [value for value in named if self.values[value] == FAILED]
+        for op, count, sample in self.phantoms:
+            listing = f"{format_ranges(sample)}{', ...' if count > len(sample) else ''}"
+            failed = [value for value in sample if self.values[value] == FAILED]
             if self.cluster.lines_missing and failed:
                 self._aborted(op, failed)  # of its create only the answer is there, and that came later
             elif self.cluster.lines_missing:
-                message = f"op {op.index} returned {words}, whose creates may be in the missing lines"
+                message = f"op {op.index} returned {listing}, whose creates may be in the missing lines"
                 reasons.append(Reason("lines-missing", message))
             else:
-                message = f"a read returned what nobody tried to create: {words} (op {op.index})"
+                message = f"a read returned what nobody tried to create: {listing} (op {op.index})"
                 self._bad_read("garbage-read", message, op, count)
         stats: dict[str, Any] = {
             "creates": self.tried,
@@ -414,14 +428,18 @@ class Durability:
         return self.violations.result(stats, reasons)
 
 
-def _check_answer(value: int, known: int, contradict: tuple[int, ...], before: str, now: str) -> None:
+def _check_answer(value: int, status: int, contradict: tuple[int, ...], before: str, now: str) -> None:
     """Raises ValueProblem for a create with two outcomes: the record is wrong, and no server is to blame."""
-    if known in contradict:
+    if status in contradict:
         raise InvalidValue(f"'create' of {value} ended as {before!r} before, and now as {now!r}; it has one outcome")
 
 
-def ranges_of(value: Any) -> Ranges:
-    """The value of a `read-all`: [[first, last], ...], rising, both ends included.  Raises ValueProblem."""
+def parse_ranges(value: Any) -> Ranges:
+    """Parses the value of a `read-all`: [[first, last], ...], in increasing order, both ends included.
+
+    Raises:
+        InvalidValue: It has another shape, or the ranges do not increase.
+    """
     try:
         ranges = msgspec.convert(value, Ranges)
     except msgspec.ValidationError as error:
@@ -434,8 +452,8 @@ def ranges_of(value: Any) -> Ranges:
     return ranges
 
 
-def spell(values: list[int]) -> str:
-    """Sorted values in few words: 1-3, 7."""
+def format_ranges(values: list[int]) -> str:
+    """Formats sorted values compactly: "1-3, 7"."""
     runs: list[list[int]] = []
     for value in values:
         if runs and value == runs[-1][1] + 1:

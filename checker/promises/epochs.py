@@ -1,8 +1,9 @@
-"""Promise `epochs`: per server, accepted and current epoch never fall, and current never exceeds accepted.
+"""Promise `epochs`: per server, accepted and current epoch never decrease, and current never exceeds accepted.
 
-The rule.  With its accepted epoch a server promises to follow no leader of an older one; with its current epoch it
-votes.  Both are on disk before the server reports them (QuorumPeer's files acceptedEpoch and currentEpoch).  So in the
-order of one server's own reports (`state` and `started`), over all its restarts:
+The rule (docs/history.md, "epochs"; acceptedEpoch and currentEpoch in ZAB, currentTerm in Raft).  With its accepted
+epoch a server promises to follow no leader of an older one; with its current epoch it votes.  Both are on disk before
+the server reports them (QuorumPeer's files acceptedEpoch and currentEpoch).  So in the order of one server's own
+reports (`state` and `started`), over all its restarts:
 
 *   accepted epoch: never less than it was, nor less than a current epoch that was reported since;
 *   current epoch: never less than it was;
@@ -11,7 +12,7 @@ order of one server's own reports (`state` and `started`), over all its restarts
 A server's disk and its reports are one record: at a start, an epoch of the last `stored` counts as reported if it is
 the greater one.
 
-After a fall the lower epoch counts, so that one loss is one violation.  A report that leaves an epoch out (null) says
+After a decrease the lower epoch counts, so that one loss is one violation.  A report without an epoch says
 nothing about it.  Only reports of one server are compared, in that server's own order, so no clock error matters.
 Memory: four numbers a server.
 """
@@ -20,13 +21,14 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.results import EVERY_STATE, Reason, Result, Violations
-from onethrone.checker.schema import OnDisk, Started, State
+from onethrone.checker.promises.base import ALL_STATES
+from onethrone.checker.results import Reason, Result, Violations
+from onethrone.checker.schema import Started, State, Stored
 
 NONE_YET = -(1 << 62)
 
 
-class Reported:
+class _LastEpochs:
     """The epochs that a server last reported, and in which ops."""
 
     def __init__(self) -> None:
@@ -35,42 +37,47 @@ class Reported:
 
 
 class Epochs:
+    """Checks `epochs` for the group whose state is `cluster`."""
+
     name = "epochs"
-    takes: tuple[type, ...] = (State, Started, OnDisk)
-    states = EVERY_STATE
+    op_types: tuple[type, ...] = (State, Started, Stored)
+    state_filter = ALL_STATES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
         self.violations = Violations(self.name)
-        self.last: dict[Process, Reported] = {}
+        self.last: dict[Process, _LastEpochs] = {}
         self.on_disk: dict[Process, Op] = {}
         """By server, the last `stored` since its last start."""
         self.reports = 0
 
     def feed(self, op: Op) -> None:
+        """Processes the next op; see `ReportPromise.feed`."""
         value = op.value
         if type(value) is not State:
-            if type(value) is OnDisk:
+            if type(value) is Stored:
                 self.on_disk[op.process] = op
                 return
             if op.process in self.on_disk:
-                self._load(self.on_disk.pop(op.process))
+                self._load_from_disk(self.on_disk.pop(op.process))
         accepted: int | None = value.accepted_epoch
         current: int | None = value.current_epoch
-        if accepted is None and current is None:
-            return
+        if accepted is not None or current is not None:
+            self._compare(op, accepted, current)
+
+    def _compare(self, op: Op, accepted: int | None, current: int | None) -> None:
         self.reports += 1
         host, index = op.process, op.index
         last = self.last.get(host)
         if last is None:
-            last = self.last[host] = Reported()
+            last = self.last[host] = _LastEpochs()
         if accepted is not None:
             if accepted < last.accepted:
-                self._fell(op, host, "accepted", last.accepted, last.accepted_op, accepted)
+                self._add_decrease(op, host, "accepted", last.accepted, last.accepted_op, accepted)
             last.accepted, last.accepted_op = accepted, index
         if current is not None:
             if current < last.current:
-                self._fell(op, host, "current", last.current, last.current_op, current)
+                self._add_decrease(op, host, "current", last.current, last.current_op, current)
             last.current, last.current_op = current, index
             if accepted is None and current > last.accepted:
                 last.accepted, last.accepted_op = current, index  # it is at least that, though it was not reported
@@ -81,33 +88,34 @@ class Epochs:
                     message,
                     [op.index],
                     [str(host)],
-                    self.cluster.faults_now(),
+                    self.cluster.active_faults(),
                     op.time,
                     current_epoch=current,
                     accepted_epoch=accepted,
                 )
 
-    def _load(self, stored: Op) -> None:
-        last = self.last.setdefault(stored.process, Reported())
+    def _load_from_disk(self, stored: Op) -> None:
+        last = self.last.setdefault(stored.process, _LastEpochs())
         accepted, current = stored.value.accepted_epoch, stored.value.current_epoch
         if accepted is not None and accepted > last.accepted:
             last.accepted, last.accepted_op = accepted, stored.index
         if current is not None and current > last.current:
             last.current, last.current_op = current, stored.index
 
-    def _fell(self, op: Op, host: Process, which: str, highest: int, at: int, epoch: int) -> None:
+    def _add_decrease(self, op: Op, host: Process, which: str, highest: int, at: int, epoch: int) -> None:
         message = f"{host}'s {which} epoch fell from {highest} (op {at}) to {epoch} (op {op.index})"
         self.violations.add(
             "epoch-decreased",
             message,
             [at, op.index],
             [str(host)],
-            self.cluster.faults_now(),
+            self.cluster.active_faults(),
             op.time,
             previous_epoch=highest,
             epoch=epoch,
         )
 
     def finish(self) -> Result:
+        """Returns the result, after the last op."""
         reasons = [] if self.reports else [Reason("not-reported", "no server reported its epochs")]
         return self.violations.result({"reports": self.reports}, reasons)

@@ -1,21 +1,22 @@
 """Promise `leader-history`: the history of an elected leader is at least as good as that of some quorum.
 
-The rule.  A leader reports its `own` (current epoch, last zxid) at its election, and the `epoch_acks` of the servers
+The rule (docs/history.md, "leader-history"; ZAB's discovery phase, and the election restriction in section 5.4.1 of the
+Raft paper).  A leader reports its `own` (current epoch, last zxid) at its election, and the `epoch_acks` of the servers
 that acknowledged its epoch, each with its (current epoch, last zxid).  Pairs compare by epoch, then by zxid.  The
 servers whose pair is not better than `own`, and the leader itself, hold a quorum:
 
     own (2, 7), acks {1: (2, 7), 2: (1, 9), 3: (2, 8)}      kept: 1 and 2 are a quorum of three
     own (2, 7), acks {1: (2, 8), 2: (2, 7), 3: (2, 8)}      broken if 2 leads: 1 and 3 are better
 
-It makes the leader's history contain every committed transaction: a quorum has each of those, and two quorums meet.
+It makes the leader's history contain every committed transaction: a quorum has each of those, and two quorums overlap.
 
-Judged are leaderships (`checker.promises.leadership`) that are established at some time: a server that only won a vote
-leads nobody.  An ack whose epoch or zxid is unknown is not held against the leader.  Acks that hold no quorum at all
-prove nothing here; `evidence` judges them.
+Only leaderships (`checker.promises.leadership`) that are established at some time are judged: a server that only won a
+vote leads nobody.  An ack with an unknown epoch or zxid does not count against the leader.  Acks that are no quorum at
+all prove nothing here; `evidence` judges them.
 
-One report is judged by itself, so no clock error matters.  Where it does not say that its leader is established, the
-violation names the report that does, and of the servers the leader alone: `checker.inconclusive` withdraws it where events
-of that host are missing, since the two may be of two leaderships.
+Each report is judged by itself, so no clock error matters.  If it does not state that its leader is established, the
+violation also names the report that does, and names no server but the leader.  `checker.inconclusive` withdraws such a
+violation if events of that host are missing, since the two reports may belong to different leaderships.
 
 Memory: one entry for each leader and epoch, and the first hundred reports of each leadership under way that are worse
 than its quorum.
@@ -27,9 +28,10 @@ from typing import Any
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op
+from onethrone.checker.promises.base import LEADER_STATES
 from onethrone.checker.promises.leadership import Leadership, Leaderships
-from onethrone.checker.results import OF_LEADERS, VIOLATIONS_MAX, Reason, Result, Violations
-from onethrone.checker.schema import Proof, Started, State, Stopped
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations
+from onethrone.checker.schema import LeaderEvidence, Started, State, Stopped
 
 
 class _ComparedLeadership(Leadership):
@@ -42,9 +44,11 @@ class _ComparedLeadership(Leadership):
 
 
 class LeaderHistory:
+    """Checks `leader-history` for the group whose state is `cluster`."""
+
     name = "leader-history"
-    takes: tuple[type, ...] = (State, Started, Stopped)
-    states = OF_LEADERS
+    op_types: tuple[type, ...] = (State, Started, Stopped)
+    state_filter = LEADER_STATES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
@@ -56,7 +60,8 @@ class LeaderHistory:
         """Reports of established leaders with epoch acks."""
 
     def feed(self, op: Op) -> None:
-        _, leadership = self.leaderships.take(op)
+        """Processes the next op; see `ReportPromise.feed`."""
+        _, leadership = self.leaderships.feed(op)
         if leadership is None:
             return
         proof = op.value.evidence
@@ -67,14 +72,14 @@ class LeaderHistory:
             self.leaders += leadership.shows_acks
             if leadership.compared:
                 self.judged.add((str(op.process), leadership.epoch))
-            for message, shown, better, faults in leadership.worse:
-                host, by_itself = str(op.process), shown.value.established
-                ops = [shown.index] if by_itself else [shown.index, leadership.established.index]
+            for message, report, better, faults in leadership.worse:
+                host, by_itself = str(op.process), report.value.established
+                ops = [report.index] if by_itself else [report.index, leadership.established.index]
                 servers = [host, *better] if by_itself else [host]
-                self.violations.add("leader-behind", message, ops, servers, faults, shown.time, epoch=leadership.epoch)
+                self.violations.add("leader-behind", message, ops, servers, faults, report.time, epoch=leadership.epoch)
             leadership.worse.clear()
 
-    def _compare(self, op: Op, proof: Proof, leadership: _ComparedLeadership) -> None:
+    def _compare(self, op: Op, proof: LeaderEvidence, leadership: _ComparedLeadership) -> None:
         own, acks = _pair(proof.own), proof.epoch_acks
         if own is None or not isinstance(acks, dict):
             return
@@ -93,9 +98,10 @@ class LeaderHistory:
             f"least as good as a quorum's: better are {names} (op {op.index})"
         )
         if leadership.established is not None or len(leadership.worse) < VIOLATIONS_MAX:
-            leadership.worse.append((message, op, list(better), self.cluster.faults_now()))
+            leadership.worse.append((message, op, list(better), self.cluster.active_faults()))
 
     def finish(self) -> Result:
+        """Returns the result, after the last op."""
         reasons = []
         if self.leaders and not self.judged:
             reasons.append(Reason("not-reported", "no leader showed its own (current epoch, last zxid)"))
@@ -103,10 +109,10 @@ class LeaderHistory:
         return self.violations.result({"leaders_judged": len(self.judged)}, reasons, untested)
 
 
-def _pair(shown: Any) -> tuple[int, int] | None:
+def _pair(value: Any) -> tuple[int, int] | None:
     """(current epoch, last zxid), or None where either is unknown."""
-    if type(shown) is list and len(shown) == 2:
-        epoch, zxid = shown
+    if type(value) is list and len(value) == 2:
+        epoch, zxid = value
         if type(epoch) is int and type(zxid) is int:
             return epoch, zxid
     return None

@@ -1,8 +1,8 @@
-"""What `leader-history` and `evidence` judge: one leadership at a time.
+"""Splits a server's reports into leaderships, which `leader-history` and `evidence` judge one at a time.
 
 A *leadership* is an unbroken stretch of one host's reports with role LEADING that name no two epochs.  Any other state,
-a start or a stop ends it; a report of another epoch ends it and begins the next, which owes everything anew.  A report
-that leaves its epoch out belongs to the leadership under way.
+a start or a stop ends it; a report of another epoch ends it and begins the next, which needs its own evidence.  A
+report without an epoch belongs to the current leadership (docs/history.md, "leader-history").
 
     LEADING    LEADING 1    LEADING 1, established    LEADING 2, established    LOOKING
     |------------------- epoch 1 -----------------|   |------ epoch 2 -----|
@@ -29,27 +29,31 @@ L = TypeVar("L", bound=Leadership)
 
 
 class Leaderships(Generic[L]):
-    """The leaderships under way, one a host."""
+    """The current leadership of each host.  `kind` is the class to create for a new one."""
 
     def __init__(self, kind: type[L]) -> None:
         self.kind = kind
-        self.under_way: dict[Process, L] = {}
+        self.active: dict[Process, L] = {}
 
-    def take(self, op: Op) -> tuple[L | None, L | None]:
-        """The leadership that this report ends, and the one that it belongs to; None where there is none."""
+    def feed(self, op: Op) -> tuple[L | None, L | None]:
+        """Applies a `state`, `started` or `stopped`.
+
+        Returns:
+            The leadership that it ends, and the one that it belongs to.  Either may be None.
+        """
         host, state = op.process, op.value
-        before = self.under_way.get(host)
+        previous = self.active.get(host)
         if type(state) is not State or state.role != "LEADING":
-            if before is not None:
-                del self.under_way[host]
-            return before, None
-        ended, now = None, before
-        if now is not None and now.epoch != state.epoch and None not in (now.epoch, state.epoch):
-            ended, now = now, None
-        if now is None:
-            now = self.under_way[host] = self.kind()
+            if previous is not None:
+                del self.active[host]
+            return previous, None
+        ended, current = None, previous
+        if current is not None and current.epoch != state.epoch and None not in (current.epoch, state.epoch):
+            ended, current = current, None
+        if current is None:
+            current = self.active[host] = self.kind()
         if state.epoch is not None:
-            now.epoch = state.epoch
-        if state.established and now.established is None:
-            now.established = op
-        return ended, now
+            current.epoch = state.epoch
+        if state.established and current.established is None:
+            current.established = op
+        return ended, current

@@ -1,14 +1,14 @@
 """Promise `stepping-down`: a leader that lost its quorum stops leading within its bound.
 
-The rule.  An established leader has *lost its quorum* while the voters that may still be talking with it, and itself,
-hold no quorum.  A voter surely does not talk with it if it is down, boots, is surely paused, or is surely cut from it
-in at least one direction.  One direction is enough: a follower that does not hear the leader's pings goes away, and a
-leader that does not hear the follower's answers gives it up.
+The rule (docs/history.md, "stepping-down"; ZooKeeper's Leader.lead, and CheckQuorum in section 6.2 of the Raft thesis).
+An established leader has *lost its quorum* while it forms no quorum with the voters that may still reach it.  A voter
+cannot reach it if that voter is down, booting, surely paused, or surely cut from it in at least one direction.  One
+direction is enough: a follower that receives no pings leaves, and a leader that receives no replies drops the follower.
 
-The clock of the promise runs while the leader is fit: a paused leader cannot step down, and our clock must not measure
-one whose own is slow.  It starts again when the leader resumes, since the leader first has to read what had arrived.
-Excuses and second witnesses count as they do for `convergence` (`checker.time_account`).  The promise is tested by a loss
-that lasts until the leader steps down, or until the bound.
+The clock runs only while the leader is healthy: a paused leader cannot step down, and one with a slow clock is entitled
+to be late.  It restarts when the leader resumes, since the leader first has to read its backlog.  Excuses and
+cross-checks work as they do for `convergence`.  The promise is tested by a loss that lasts until the leader steps down,
+or until the bound.
 
 The bound is the run's `bounds.stepping_down_s`.  In a history that does not state it (version 0.1) it is
 
@@ -29,14 +29,17 @@ Memory: one entry a host, and the losses that seem longer than the bound.
 from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
+from onethrone.checker.cross_check import SuspectedViolation
 from onethrone.checker.excuses import Excuse
 from onethrone.checker.history import Op
-from onethrone.checker.results import OF_THE_WORLD, VIOLATIONS_MAX, Reason, Result, Violations, seconds
-from onethrone.checker.schema import EVERY, RunOp
-from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, Stretch, Suspect
+from onethrone.checker.promises.base import CLUSTER_CHANGES
+from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations, seconds
+from onethrone.checker.schema import SORTED_TYPES, RunOp
+from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, WaitingStretch
 
 
 def bound_ns(run: RunOp) -> int:
+    """Returns the run's bound for stepping down in nanoseconds: the stated one, or else the formula above."""
     if run.bounds.stepping_down_s is not None:
         return round(run.bounds.stepping_down_s * 1e9)
     settings = run.settings
@@ -44,27 +47,28 @@ def bound_ns(run: RunOp) -> int:
     return ticks * settings.tick_ms * 1_000_000 + 1_000_000_000
 
 
-class Loss(Suspect):
-    """The time in which one leader leads without a quorum."""
+class QuorumLoss(SuspectedViolation):
+    """The time, starting with `op`, in which the leader on `host` leads without a quorum."""
 
     def __init__(self, cluster: ClusterState, host: str, op: Op) -> None:
-        super().__init__(frozenset([host]), cluster.settled(op, (host,)), cluster.knowledge_ends, [])
+        super().__init__(frozenset([host]), cluster.settled(op, (host,)), cluster.horizon, [])
         state = cluster.states[host]
         self.host = host
         self.epoch = state.epoch if state is not None else None
         self.op = op.index
-        """The index of the op that took the quorum."""
+        """The index of the op after which it had no quorum."""
         self.state_op = cluster.state_ops[host]
         """The index of the report that it leads."""
-        self.faults = cluster.faults_now()
+        self.faults = cluster.active_faults()
         self.until_ops: list[int] = []
         """The index of the op that ended it, if one did."""
-        self.stretch = Stretch(self.hosts, cluster.now)
+        self.stretch = WaitingStretch(self.hosts, cluster.now)
         """The same time without regard to the clocks' errors."""
         self.interrupted = (-1, -1)
         """`ClusterState.events` and the leader's last report when an `invoke` ended it: that step may fail."""
 
     def contradicted_by_status(self, answer: Op) -> bool:
+        """Whether the server replied that it no longer leads."""
         return bool(answer.value["role"] != "LEADING")
 
     def contradict(self, witness: Op, since: int, until: int, bound_ns: int) -> None:
@@ -74,63 +78,66 @@ class Loss(Suspect):
 
 
 class SteppingDown:
+    """Checks `stepping-down` for the group whose state is `cluster`."""
+
     name = "stepping-down"
-    takes: tuple[type, ...] = EVERY
-    states = OF_THE_WORLD
+    op_types: tuple[type, ...] = SORTED_TYPES
+    state_filter = CLUSTER_CHANGES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
         self.bound_ns = bound_ns(cluster.run)
-        self.too_long: list[Loss] = []
-        self.more = 0
-        self.lost: dict[str, Loss] = {}
+        self.too_long: list[QuorumLoss] = []
+        self.overflow = 0
+        self.open_losses: dict[str, QuorumLoss] = {}
         self.losses = 0
-        self.answered = 0
+        self.stepped_down = 0
         """Losses that ended because the leader stepped down."""
         self.longest_ns = 0
-        self._ended: dict[str, Loss] = {}
+        self._ended: dict[str, QuorumLoss] = {}
         """The last loss of each leader that is over."""
-        self._in_doubt: dict[str, Stretch] = {}
-        """Leaders without a quorum that a fault may keep from work, although none is verified to."""
-        self._long_in_doubt: list[Stretch] = []
+        self._in_doubt: dict[str, WaitingStretch] = {}
+        """Leaders without a quorum that an unverified fault may impair."""
+        self._long_in_doubt: list[WaitingStretch] = []
 
     def feed(self, op: Op) -> None:
+        """Processes the next op; see `ReportPromise.feed`."""
         cluster = self.cluster
         if self.too_long:
-            self._look_back(op)
-        if self.lost or self._in_doubt:
-            self._look(op)
+            self._shorten_losses(op)
+        if self.open_losses or self._in_doubt:
+            self._update_losses(op)
             return
         for host in cluster.leading:
             if (cluster.majority is None or host not in cluster.majority) and not cluster.may_have_quorum(host):
-                self._look(op)
+                self._update_losses(op)
                 return
 
-    def _look(self, op: Op) -> None:
+    def _update_losses(self, op: Op) -> None:
         """Begins and ends the losses."""
         cluster = self.cluster
-        shutting_down = cluster.fault_state.phase == "end" and cluster.situation.crashed != 0  # that tests nothing
+        shutting_down = cluster.fault_state.phase == "end" and cluster.health.crashed != 0  # that tests nothing
         alone = [host for host in cluster.leading if not (shutting_down or cluster.may_have_quorum(host))]
-        lost = [host for host in alone if cluster.fit(host)]
-        for host in list(self.lost):
-            if host not in lost or cluster.overtakes_a_stop(op, self.lost[host].since):
-                self._end(self.lost.pop(host), op)
-        for host in lost:
-            if host not in self.lost:
-                self.lost[host] = self._resumed(op, host) or Loss(cluster, host, op)
-                self.losses += not self.lost[host].failed_steps
-        if self._in_doubt or len(lost) < len(alone):
-            hit = cluster.effects.hosts_down(cluster.effects.unfit(cluster.fault_state.verified))
-            self._time_doubts([host for host in alone if host not in lost and host not in hit], cluster.now)
+        quorumless = [host for host in alone if cluster.healthy(host)]
+        for host in list(self.open_losses):
+            if host not in quorumless or cluster.may_precede_a_stop(op, self.open_losses[host].since):
+                self._end(self.open_losses.pop(host), op)
+        for host in quorumless:
+            if host not in self.open_losses:
+                self.open_losses[host] = self._resumed(op, host) or QuorumLoss(cluster, host, op)
+                self.losses += not self.open_losses[host].failed_steps
+        if self._in_doubt or len(quorumless) < len(alone):
+            impaired = cluster.effects.hosts_in(cluster.effects.unhealthy(cluster.fault_state.verified))
+            self._time_doubts([host for host in alone if host not in quorumless and host not in impaired], cluster.now)
 
-    def _end(self, loss: Loss, op: Op) -> None:
+    def _end(self, loss: QuorumLoss, op: Op) -> None:
         cluster, host = self.cluster, loss.host
-        self.answered += op.process == host and op.f == "state"
+        self.stepped_down += op.process == host and op.f == "state"
         loss.interrupted = (cluster.events, cluster.state_ops[host]) if op.type == "invoke" else (-1, -1)
         self._ended[host] = loss
         self._judge(loss, op.earliest, [op.index], cluster.now)
 
-    def _resumed(self, op: Op, host: str) -> Loss | None:
+    def _resumed(self, op: Op, host: str) -> QuorumLoss | None:
         """The leader's last loss, if only steps of the nemesis that failed have interrupted it."""
         cluster, loss = self.cluster, self._ended.pop(host, None)
         if loss is None or op.type != "fail" or loss.interrupted != (cluster.events, cluster.state_ops[host]):
@@ -139,7 +146,7 @@ class SteppingDown:
             return None
         loss.failed_steps.append(Excuse(loss.until, cluster.settled(op, (host,)), False))
         loss.stretch.pending.append(Excuse(loss.stretch.until, cluster.now, False))
-        loss.until = cluster.knowledge_ends
+        loss.until = cluster.horizon
         self.too_long = [other for other in self.too_long if other is not loss]
         return loss
 
@@ -150,9 +157,9 @@ class SteppingDown:
             if now - stretch.since > self.bound_ns and len(self._long_in_doubt) < SPANS_MAX:
                 self._long_in_doubt.append(stretch)
         for host in hosts:
-            self._in_doubt.setdefault(host, Stretch(frozenset([host]), now))
+            self._in_doubt.setdefault(host, WaitingStretch(frozenset([host]), now))
 
-    def _judge(self, loss: Loss, until: int, ops: list[int], now: int) -> None:
+    def _judge(self, loss: QuorumLoss, until: int, ops: list[int], now: int) -> None:
         loss.until, loss.until_ops, loss.stretch.until = min(until, loss.until), ops, now
         if max(loss.until - loss.since, now - loss.stretch.since) <= self.bound_ns:
             if loss.until - loss.since > self.longest_ns:
@@ -160,12 +167,12 @@ class SteppingDown:
         elif len(self.too_long) < SPANS_MAX:
             self.too_long.append(loss)
         else:
-            self.more += 1
+            self.overflow += 1
 
-    def _waited_ns(self, loss: Loss) -> int:
+    def _waited_ns(self, loss: QuorumLoss) -> int:
         return max((wait.waited_ns for wait in loss.waits(self.cluster, self.bound_ns)), default=0)
 
-    def _look_back(self, op: Op) -> None:
+    def _shorten_losses(self, op: Op) -> None:
         """Shortens the losses that `op` may have ended, though it is sorted behind their end."""
         earliest = self.cluster.earliest(op)
         for loss in reversed(self.too_long):
@@ -177,31 +184,32 @@ class SteppingDown:
 
     @property
     def violations(self) -> Violations:
-        """As far as the ops so far show them."""
+        """The violations among the ops so far."""
         violations = Violations(self.name)
         for loss in self.too_long:
             for wait in loss.waits(self.cluster, self.bound_ns):
                 if wait.overdue_at is not None:
                     message = (
                         f"{loss.host} led epoch {loss.epoch} without a quorum for {seconds(wait.until - wait.since)} s "
-                        f"({wait.terms(self.bound_ns)}; from op {loss.op})"
+                        f"({wait.describe_bound(self.bound_ns)}; from op {loss.op})"
                     )
                     ops, span = [loss.state_op, loss.op, *loss.until_ops], (wait.since, wait.until)
                     numbers = {"epoch": loss.epoch, **wait.numbers(self.bound_ns)}
                     violations.add(
                         "stale-leader", message, ops, [loss.host], loss.faults, wait.overdue_at, span, **numbers
                     )
-        violations.count += self.more if violations.kept else 0
+        violations.count += self.overflow if violations.listed else 0
         return violations
 
-    def close(self) -> list[Loss]:
-        """Judges what is left, since the history is at its end.  Returns the suspects, for the witnesses."""
-        for host in list(self.lost):
-            self._judge(self.lost.pop(host), self.cluster.end, [], self.cluster.now)
+    def close(self) -> list[QuorumLoss]:
+        """Judges the open losses at the end of the history.  Returns the suspects, for cross-checking."""
+        for host in list(self.open_losses):
+            self._judge(self.open_losses.pop(host), self.cluster.end, [], self.cluster.now)
         self._time_doubts([], self.cluster.now)
         return [loss for loss in self.too_long if self._waited_ns(loss) > self.bound_ns]
 
     def finish(self) -> Result:
+        """Returns the result, after the last op."""
         self.close()
         longest_ns = max([self.longest_ns, *(self._waited_ns(loss) for loss in self.too_long)])
         stats = {
@@ -209,22 +217,23 @@ class SteppingDown:
             "leaders_without_quorum": self.losses,
             "longest_s": seconds(longest_ns),
         }
-        tested = self.answered or longest_ns > self.bound_ns
+        tested = self.stepped_down or longest_ns > self.bound_ns
         untested = "" if tested else "no leader was without a quorum until it stepped down, or until the bound"
         return self.violations.result(stats, self._doubts(), untested)
 
     def _doubts(self) -> list[Reason]:
-        """Why the long losses that are no violation are not acquitted either."""
-        cluster, what = self.cluster, "{} led without a quorum"
+        """Returns a reason for each long loss that is neither a violation nor explained."""
+        cluster, subject = self.cluster, "{} led without a quorum"
         reasons = [
-            loss.contradiction(cluster, "by its reports, " + what.format(loss.host))
-            or loss.stretch.doubt(cluster, self.bound_ns, what.format(loss.host))
+            loss.contradiction(cluster, "by its reports, " + subject.format(loss.host))
+            or loss.stretch.reason_if_unexplained(cluster, self.bound_ns, subject.format(loss.host))
             for loss in self.too_long
             if self._waited_ns(loss) <= self.bound_ns
         ]
         reasons += [
-            stretch.doubt(cluster, self.bound_ns, what.format(*stretch.hosts)) for stretch in self._long_in_doubt
+            stretch.reason_if_unexplained(cluster, self.bound_ns, subject.format(*stretch.hosts))
+            for stretch in self._long_in_doubt
         ]
-        if self.more:
+        if self.overflow:
             reasons.insert(0, Reason("too-many", f"only the first {SPANS_MAX} late leaders were judged"))
         return [reason for reason in reasons if reason is not None][:VIOLATIONS_MAX]

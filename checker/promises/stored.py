@@ -1,17 +1,17 @@
 """Promise `stored`: a server that died left on its disk what it had reported.
 
-The rule.  A server puts an epoch, and its vote in it, on the disk before it says so to anybody.  So between its death
-and its next start the disk holds
+The rule (docs/history.md, "stored"; the persistent state in figure 2 of the Raft paper).  A server writes an epoch, and
+its vote in that epoch, to disk before it announces them.  So between its death and its next start the disk holds
 
 *   an accepted and a current epoch that are no lower than those that it reported last;
-*   the vote that it reported last, or one of a later epoch (`checker.promises.votes.keeps`).
+*   the vote that it reported last, or one of a later epoch (`checker.promises.votes.may_succeed`).
 
-More may be there than was reported: the server died between writing and saying.  A loss shows here at the first kill;
-as a fallen epoch it shows when the server has started again, and as two leaders in one night of many.
+The disk may hold more than was reported, if the server died between writing and reporting.  This promise catches a
+missing fsync at the first kill.  `epochs` would catch it only after a restart, and `unique-leader` only in rare runs.
 
-A host's injector reads the disk after it has seen the process end and before it starts another one.  That this is so is
-taken from the host's own order: the last report of the server's life before `stored` is `stopped`.  What was read while
-a server ran is not compared, since the times of what the server says may be wrong.
+A host's injector reads the disk after the process has exited, and before it starts another.  So a `stored` is compared
+only if the host's previous report is `stopped`.  A disk that was read while the server ran is not compared, since the
+times of the server's reports may be wrong.
 
 Only reports of one host are compared, in its own order, so no clock error matters.  Memory: three reports a server.
 """
@@ -20,12 +20,13 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.promises.votes import in_words, keeps
-from onethrone.checker.results import OF_MEMORY, Result, Violations, unreported
-from onethrone.checker.schema import OnDisk, Started, State, Stopped
+from onethrone.checker.promises.base import DURABLE_CHANGES
+from onethrone.checker.promises.votes import describe_vote, may_succeed
+from onethrone.checker.results import Result, Violations, not_reported
+from onethrone.checker.schema import Started, State, Stopped, Stored
 
 
-class _LastSaid:
+class _LastReports:
     """The last ops in which a server reported each thing, and whether it has stopped since."""
 
     def __init__(self) -> None:
@@ -35,76 +36,80 @@ class _LastSaid:
         self.stopped = False
 
 
-class StoredAsReported:
+class StoredState:
+    """Checks `stored` for the group whose state is `cluster`."""
+
     name = "stored"
-    takes: tuple[type, ...] = (State, Started, Stopped, OnDisk)
-    states = OF_MEMORY
+    op_types: tuple[type, ...] = (State, Started, Stopped, Stored)
+    state_filter = DURABLE_CHANGES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
         self.violations = Violations(self.name)
-        self.said: dict[Process, _LastSaid] = {}
+        self.last_reports: dict[Process, _LastReports] = {}
         self.compared = 0
 
     def feed(self, op: Op) -> None:
+        """Processes the next op; see `ReportPromise.feed`."""
         value = op.value
-        said = self.said.get(op.process)
-        if said is None:
-            said = self.said[op.process] = _LastSaid()
+        last = self.last_reports.get(op.process)
+        if last is None:
+            last = self.last_reports[op.process] = _LastReports()
         kind = type(value)
-        if kind is OnDisk:
-            if said.stopped:
-                self._compare(op, value, said)
+        if kind is Stored:
+            if last.stopped:
+                self._compare(op, value, last)
             return
-        said.stopped = kind is Stopped
-        if said.stopped:
+        last.stopped = kind is Stopped
+        if last.stopped:
             return
         if value.accepted_epoch is not None:
-            said.accepted = op
+            last.accepted = op
         if value.current_epoch is not None:
-            said.current = op
+            last.current = op
         if kind is State and value.granted is not None:
-            said.granted = op
+            last.granted = op
 
-    def _compare(self, op: Op, disk: OnDisk, said: _LastSaid) -> None:
+    def _compare(self, op: Op, disk: Stored, last: _LastReports) -> None:
         comparable = False
-        if said.accepted is not None and disk.accepted_epoch is not None:
+        if last.accepted is not None and disk.accepted_epoch is not None:
             comparable = True
-            if disk.accepted_epoch < (epoch := said.accepted.value.accepted_epoch):
-                self._lost(
+            if disk.accepted_epoch < (epoch := last.accepted.value.accepted_epoch):
+                self._add_violation(
                     "epoch-not-stored",
                     epoch,
                     op,
                     f"accepted epoch {epoch}",
-                    said.accepted.index,
+                    last.accepted.index,
                     str(disk.accepted_epoch),
                 )
-        if said.current is not None and disk.current_epoch is not None:
+        if last.current is not None and disk.current_epoch is not None:
             comparable = True
-            if disk.current_epoch < (epoch := said.current.value.current_epoch):
-                self._lost(
-                    "epoch-not-stored", epoch, op, f"current epoch {epoch}", said.current.index, str(disk.current_epoch)
+            if disk.current_epoch < (epoch := last.current.value.current_epoch):
+                self._add_violation(
+                    "epoch-not-stored", epoch, op, f"current epoch {epoch}", last.current.index, str(disk.current_epoch)
                 )
-        if said.granted is not None and disk.granted is not None:
+        if last.granted is not None and disk.granted is not None:
             comparable = True
-            vote, at = said.granted.value.granted, said.granted.index
-            if not keeps(vote, disk.granted):
+            vote, at = last.granted.value.granted, last.granted.index
+            if not may_succeed(vote, disk.granted):
                 run = self.cluster.run
-                self._lost(
+                self._add_violation(
                     "vote-not-stored",
                     vote.epoch,
                     op,
-                    f"that it granted {in_words(vote, run)}",
+                    f"that it granted {describe_vote(vote, run)}",
                     at,
-                    in_words(disk.granted, run),
+                    describe_vote(disk.granted, run),
                 )
         self.compared += comparable
 
-    def _lost(self, code: str, epoch: int, op: Op, reported: str, at: int, found: str) -> None:
+    def _add_violation(self, code: str, epoch: int, op: Op, reported: str, at: int, on_disk: str) -> None:
         host = str(op.process)
-        message = f"{host} reported {reported} (op {at}), and died with {found} on its disk (op {op.index})"
-        self.violations.add(code, message, [at, op.index], [host], self.cluster.faults_now(), op.time, epoch=epoch)
+        message = f"{host} reported {reported} (op {at}), and died with {on_disk} on its disk (op {op.index})"
+        self.violations.add(code, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=epoch)
 
     def finish(self) -> Result:
+        """Returns the result, after the last op."""
         result = self.violations.result({"disks_compared": self.compared})
-        return result if self.compared else unreported(self.name, "no disk was read of a server that had died")
+        return result if self.compared else not_reported(self.name, "no disk was read of a server that had died")

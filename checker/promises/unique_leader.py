@@ -1,12 +1,13 @@
 """Promise `unique-leader`: per epoch at most one established leader, over the whole run.
 
-The rule.  An epoch belongs to the first server that is established in it (Leadership2 in the TLA+ specification of
-ZooKeeper).  Another server that is established in it breaks the promise, at whatever time: two leaders of one epoch
-need not meet to give two transactions the same zxid.  The same server breaks it too, if it is established in the epoch
-a second time after it had stopped leading: it would number its transactions from the start again.
+The rule (docs/history.md, "unique-leader"; Leadership2 in ZooKeeper's TLA+ specification, Election Safety in Raft).  An
+epoch belongs to the first server that is established in it.  Another server that is established in it breaks the
+promise, at whatever time: two leaders of one epoch need not meet to give two transactions the same zxid.  The same
+server breaks it too, if it is established in the epoch a second time after it had stopped leading: it would number its
+transactions from the start again.
 
 A server that merely won a vote is elected, not established; two servers elected in one round break nothing.  A leader
-that does not say whether it is established goes on as it was, as far as anybody knows.
+that does not say whether it is established is assumed to be unchanged.
 
 The order of two hosts' reports does not matter, so no clock error does.  Memory: one entry an epoch.
 """
@@ -15,14 +16,17 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.results import OF_LEADERS, Result, Violations
+from onethrone.checker.promises.base import LEADER_STATES
+from onethrone.checker.results import Result, Violations
 from onethrone.checker.schema import Started, State, Stopped
 
 
 class UniqueLeader:
+    """Checks `unique-leader` for the group whose state is `cluster`."""
+
     name = "unique-leader"
-    takes: tuple[type, ...] = (State, Started, Stopped)
-    states = OF_LEADERS
+    op_types: tuple[type, ...] = (State, Started, Stopped)
+    state_filter = LEADER_STATES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
@@ -34,10 +38,11 @@ class UniqueLeader:
         self.established = 0
 
     def feed(self, op: Op) -> None:
+        """Processes the next op; see `ReportPromise.feed`."""
         value, host = op.value, op.process
         if type(value) is not State or not value.established or value.epoch is None:
             if host in self.leads and not (
-                type(value) is State and value.is_silent and value.epoch in (None, self.leads[host])
+                type(value) is State and value.may_be_established and value.epoch in (None, self.leads[host])
             ):
                 del self.leads[host]
         elif self.leads.get(host) != value.epoch:
@@ -57,8 +62,9 @@ class UniqueLeader:
             message = f"{host} was established in epoch {epoch} twice: at op {first[1]}, and again at op {op.index}"
         code, servers = "two-leaders" if first[0] != host else "epoch-reused", [str(first[0]), str(host)]
         self.violations.add(
-            code, message, [first[1], op.index], servers, self.cluster.faults_now(), op.time, epoch=epoch
+            code, message, [first[1], op.index], servers, self.cluster.active_faults(), op.time, epoch=epoch
         )
 
     def finish(self) -> Result:
+        """Returns the result, after the last op."""
         return self.violations.result({"epochs": len(self.owners), "established": self.established})

@@ -1,8 +1,9 @@
 """Promise `votes`: within an epoch a server's vote, once given, neither changes nor vanishes.
 
-The rule.  The vote that counts is the one that grants an epoch to a leader: in Raft the vote of a term, in ZAB the
-acknowledgement of a leader's epoch.  (The votes of ZooKeeper's fast leader election change lawfully, and grant
-nothing.)  A server that grants one epoch to two makes two leaders possible, long before there are two.
+The rule (docs/history.md, "votes"; section 5.2 of the Raft paper).  The vote that counts is the one that grants an
+epoch to a leader: in Raft the vote of a term, in ZAB the acknowledgement of a leader's epoch.  (The votes of
+ZooKeeper's fast leader election may change, and grant nothing.)  A server that grants one epoch to two makes two
+leaders possible, long before there are two.
 
 `granted` is the last vote that a server knows of.  From one report of it to the next, over all restarts,
 
@@ -26,12 +27,13 @@ from __future__ import annotations
 
 from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import Op, Process
-from onethrone.checker.results import OF_MEMORY, Result, Violations, unreported
-from onethrone.checker.schema import Granted, OnDisk, RunOp, Started, State
+from onethrone.checker.promises.base import DURABLE_CHANGES
+from onethrone.checker.results import Result, Violations, not_reported
+from onethrone.checker.schema import Granted, RunOp, Started, State, Stored
 
 
-def keeps(before: Granted, after: Granted) -> bool:
-    """Whether a server that gave the vote `before` may know `after` for its last one."""
+def may_succeed(before: Granted, after: Granted) -> bool:
+    """Whether `after` may follow `before` as a server's last vote."""
     return after.epoch > before.epoch or (after.epoch == before.epoch and before.to in ("nobody", after.to))
 
 
@@ -41,63 +43,68 @@ def _granted_twice(one: Granted, other: Granted) -> bool:
 
 def _is_later(report: Op, other: Op) -> bool:
     vote, before = report.value.granted, other.value.granted
-    return bool(vote != before and keeps(before, vote))
+    return bool(vote != before and may_succeed(before, vote))
 
 
-def in_words(vote: Granted, run: RunOp) -> str:
+def describe_vote(vote: Granted, run: RunOp) -> str:
+    """Describes a vote for a message: "epoch 5 to n3"."""
     return f"epoch {vote.epoch} to {vote.to if isinstance(vote.to, str) else run.host(vote.to)}"
 
 
 class Votes:
+    """Checks `votes` for the group whose state is `cluster`."""
+
     name = "votes"
-    takes: tuple[type, ...] = (State, OnDisk, Started)
-    states = OF_MEMORY
+    op_types: tuple[type, ...] = (State, Stored, Started)
+    state_filter = DURABLE_CHANGES
 
     def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
         self.violations = Violations(self.name)
-        self.said: dict[Process, Op] = {}
+        self.reported: dict[Process, Op] = {}
         """By server, the last `state` with a vote."""
         self.on_disk: dict[Process, Op] = {}
         """By server, the last `stored` with a vote."""
-        self.given = 0
+        self.votes_cast = 0
 
     def feed(self, op: Op) -> None:
+        """Processes the next op; see `ReportPromise.feed`."""
         value, host = op.value, op.process
         if type(value) is Started:
-            said, on_disk = self.said.get(host), self.on_disk.get(host)
-            later = on_disk if said is None or (on_disk is not None and _is_later(on_disk, said)) else said
+            reported, on_disk = self.reported.get(host), self.on_disk.get(host)
+            later = on_disk if reported is None or (on_disk is not None and _is_later(on_disk, reported)) else reported
             if later is not None:
-                self.said[host] = self.on_disk[host] = later
+                self.reported[host] = self.on_disk[host] = later
             return
         vote = value.granted
         if vote is None:
             return
-        same, other = (self.on_disk, self.said) if type(value) is OnDisk else (self.said, self.on_disk)
-        last, beside = same.get(host), other.get(host)
+        same, other = (self.on_disk, self.reported) if type(value) is Stored else (self.reported, self.on_disk)
+        last, last_of_other = same.get(host), other.get(host)
         same[host] = op
         if last is None or vote != last.value.granted:
-            self.given += vote.to != "nobody"
-        if last is not None and not keeps(last.value.granted, vote):
-            self._lost(last, op)
+            self.votes_cast += vote.to != "nobody"
+        if last is not None and not may_succeed(last.value.granted, vote):
+            self._add_violation(last, op)
             other.pop(host, None)
-        elif beside is not None and _granted_twice(beside.value.granted, vote):
-            self._lost(other.pop(host), op)
+        elif last_of_other is not None and _granted_twice(last_of_other.value.granted, vote):
+            self._add_violation(other.pop(host), op)
 
-    def _lost(self, first: Op, op: Op) -> None:
+    def _add_violation(self, first: Op, op: Op) -> None:
         run, host, at = self.cluster.run, str(op.process), first.index
         before, vote = first.value.granted, op.value.granted
-        where = ["on its disk, " if type(report.value) is OnDisk else "" for report in (first, op)]
+        where = ["on its disk, " if type(report.value) is Stored else "" for report in (first, op)]
         message = (
-            f"{host} granted {in_words(before, run)} ({where[0]}op {at}), "
-            f"and then {in_words(vote, run)} ({where[1]}op {op.index})"
+            f"{host} granted {describe_vote(before, run)} ({where[0]}op {at}), "
+            f"and then {describe_vote(vote, run)} ({where[1]}op {op.index})"
         )
         code = "double-vote" if _granted_twice(before, vote) else "vote-forgotten"
         self.violations.add(
-            code, message, [at, op.index], [host], self.cluster.faults_now(), op.time, epoch=before.epoch
+            code, message, [at, op.index], [host], self.cluster.active_faults(), op.time, epoch=before.epoch
         )
 
     def finish(self) -> Result:
-        if not (self.said or self.on_disk):
-            return unreported(self.name, "no server reported to whom it granted an epoch")
-        return self.violations.result({"votes": self.given})
+        """Returns the result, after the last op."""
+        if not (self.reported or self.on_disk):
+            return not_reported(self.name, "no server reported to whom it granted an epoch")
+        return self.violations.result({"votes": self.votes_cast})

@@ -17,8 +17,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from onethrone.checker.intervals import may_follow
 from onethrone.checker.plural import plural
-from onethrone.checker.servers import may_follow
 from onethrone.harness.common import signals
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.recorder import Recorder

@@ -20,7 +20,6 @@ from concurrent.futures.process import BrokenProcessPool
 from itertools import islice
 from typing import NamedTuple
 
-from onethrone.checker.catalog import PromiseNames
 from onethrone.checker.results import Valid, Violation
 from onethrone.harness.common import signals
 from onethrone.harness.shrink.search import BudgetSpent, Case, Seeds
@@ -45,7 +44,7 @@ class CaseInputs(NamedTuple):
 
 class CaseResult(NamedTuple):
     valid: Valid
-    broken: PromiseNames
+    broken: list[str]
     """Promises, that of the first violation first."""
     vacuous: bool
     """Whether the verdict is unknown only because no fault happened."""
@@ -70,7 +69,7 @@ def run_case(run: CaseInputs) -> CaseResult:
     vacuous = result.valid == "unknown" and result.verdict.lacks_only_faults
     return CaseResult(
         result.valid,
-        PromiseNames(first),
+        list(first),
         vacuous,
         {name: _suspects(result, violation) for name, violation in first.items()},
         tuple(dict.fromkeys(violation.code for violation in result.verdict.violations)),

@@ -46,7 +46,7 @@ MODULES = (
     *(f"onethrone.checker.{name}" for name in ("cluster_state", "dispatch", "effects", "parsing", "quorums")),
     *(
         f"onethrone.checker.{name}"
-        for name in ("fault_state", "history.ordering", "intervals", "majority", "servers", "tcp_backoff")
+        for name in ("fault_state", "history.ordering", "intervals", "majority", "tcp_backoff")
     ),
     *(f"onethrone.checker.{name}" for name in ("excuses", "time_account")),
     *(

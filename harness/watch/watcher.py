@@ -74,7 +74,7 @@ class LiveChecker:
                 if run is not None
                 and promise.name not in run.unjudged
                 and (promise.name in NEEDS_COMPLETE_REPORTS) is silent
-                for violation in getattr(promise, "violations", _NONE).kept
+                for violation in getattr(promise, "violations", _NONE).listed
                 if not self._routing.facts.excuses(violation)
             ),
             key=lambda violation: violation.time,
@@ -98,7 +98,7 @@ class LiveChecker:
 
 
 class _None:
-    kept: tuple[Violation, ...] = ()
+    listed: tuple[Violation, ...] = ()
 
 
 _NONE = _None()

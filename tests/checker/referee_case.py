@@ -146,7 +146,7 @@ class Case:
         """Whether every voter's host was starved at some time, and no voter was ever fit on a host that was not."""
         voters = set(self.ensemble.voters)
         return {period.host for period in self.periods} >= voters and not any(
-            world.situation.fit & voters - self.starved_after(n) for n, world in enumerate(self.worlds)
+            world.situation.healthy & voters - self.starved_after(n) for n, world in enumerate(self.worlds)
         )
 
     # What is missing must not accuse

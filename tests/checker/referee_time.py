@@ -365,8 +365,8 @@ def stepping_down(case: Case) -> str:
     for leader in set().union(*alone):
         hosts = frozenset({leader})
         after = [(leader in leaders, world) for leaders, world in zip(alone, case.worlds, strict=True)]
-        fit = [hosts if lost and leader in world.situation.fit else None for lost, world in after]
-        for span in measured(case, fit, of_leader=True):
+        healthy = [hosts if lost and leader in world.situation.healthy else None for lost, world in after]
+        for span in measured(case, healthy, of_leader=True):
             more, saved = accuse(case, span, (span.begin, span.end), bound, of_leader=True)
             ran_out += more
             contradicted |= saved
@@ -375,7 +375,7 @@ def stepping_down(case: Case) -> str:
             failed = [by_greatest_time(case, *places) for places in span.failed_places]
             stretches.append(Stretch(hosts, by_greatest_time(case, span.first, span.over), failed))
         in_doubt = [
-            lost and leader not in world.situation.fit and not unfits(world.faults.verified, leader)
+            lost and leader not in world.situation.healthy and not unfits(world.faults.verified, leader)
             for lost, world in after
         ]
         stretches += [Stretch(hosts, by_greatest_time(case, n, over), []) for n, over in spans(in_doubt) if in_doubt[n]]

@@ -237,7 +237,7 @@ class Situation:
     """The servers that may be back."""
 
     @cached_property
-    def fit(self) -> frozenset[str]:
+    def healthy(self) -> frozenset[str]:
         return frozenset(host for host in self.known if self.runs[host] and not unfits(self.possible, host))
 
     def boots(self, host: str) -> bool:
@@ -258,11 +258,11 @@ class Situation:
     @cached_property
     def majority(self) -> frozenset[str] | None:
         """The majority that must have a leader."""
-        fit = [voter for voter in self.ensemble.voters if voter in self.fit]
-        if not self.ensemble.are_quorum(fit):
+        healthy = [voter for voter in self.ensemble.voters if voter in self.healthy]
+        if not self.ensemble.are_quorum(healthy):
             return None
-        for size in range(len(fit), 0, -1):
-            for members in combinations(fit, size):
+        for size in range(len(healthy), 0, -1):
+            for members in combinations(healthy, size):
                 if self.ensemble.are_quorum(members) and self.is_apart(members):
                     return frozenset(members)
         return None
@@ -283,7 +283,9 @@ class Situation:
         if any(runs is None or (runs and host not in self.known) for host, runs in self.runs.items()):
             return False
         return any(
-            self.ensemble.are_quorum(self.reached_from(voter)) for voter in self.ensemble.voters if voter in self.fit
+            self.ensemble.are_quorum(self.reached_from(voter))
+            for voter in self.ensemble.voters
+            if voter in self.healthy
         )
 
     def reached_from(self, voter: str) -> set[str]:
@@ -295,7 +297,7 @@ class Situation:
             new = {
                 other
                 for other in self.ensemble.voters
-                if other in self.fit
+                if other in self.healthy
                 and other not in reached
                 and any(self.hears_well(other, near) and self.hears_well(near, other) for near in reached)
             }
@@ -351,7 +353,7 @@ class World:
         up = self.verified
         without = Situation(up.ensemble, up.possible, up.sure, up.runs, up.known - self.crashed)
         with_them, without_them = (
-            any(up.ensemble.are_quorum(one.reached_from(v)) for v in up.ensemble.voters if v in one.fit)
+            any(up.ensemble.are_quorum(one.reached_from(v)) for v in up.ensemble.voters if v in one.healthy)
             for one in (up, without)
         )
         return with_them and not without_them

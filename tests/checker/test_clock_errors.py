@@ -47,9 +47,9 @@ def blurred(ops: Iterable[Op], random: Random) -> list[Op]:
 
 
 def verdict_on(ops: list[Op]) -> Verdict:
-    routing = Dispatcher()
-    routing.feed(ops)
-    return build_verdict(routing, History("none"), ())
+    dispatcher = Dispatcher()
+    dispatcher.feed(ops)
+    return build_verdict(dispatcher, History("none"), ())
 
 
 @pytest.mark.parametrize("seed", [*range(7), 19, 52, 136])

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.checker.fast_decoder import Decoding
+from onethrone.checker.fast_decoder import FastDecoder
 from onethrone.checker.history import HistoryError
 from onethrone.checker.history.op import decode_lines
-from onethrone.checker.schema import EnsembleSettings, OnDisk, RunOp, ServerEntry, State
+from onethrone.checker.schema import EnsembleSettings, RunOp, ServerEntry, State, Stored
 from onethrone.checker.verdict import check
 from tests.checker.random_histories import random_history
 from tests.checker.story import good
@@ -27,20 +27,20 @@ def in_both_ways(path: Path) -> tuple[str, str]:
         patch.setattr("onethrone.checker.history.reader._CHUNK_BYTES", 200)
         patch.setattr("onethrone.checker.fast_decoder.REPORT_BYTES", 0)
         fast = outcome(path)
-        patch.setattr(Decoding, "decode_lines", lambda _, lines: decode_lines(lines))
+        patch.setattr(FastDecoder, "decode_lines", lambda _, lines: decode_lines(lines))
         return fast, outcome(path)
 
 
 def test_states_are_decoded_to_their_type_once_they_are_the_bulk() -> None:
     line = b'{"index":1,"time":1,"process":"n1","type":"info","f":"state","value":{"role":"LOOKING","reason":"%s"}}\n'
-    decoding = Decoding(RunOp({"n1": ServerEntry(1)}, EnsembleSettings()))
+    decoding = FastDecoder(RunOp({"n1": ServerEntry(1)}, EnsembleSettings()))
     assert [type(decoding.decode_lines(line % (200 * b"x"))[0].value) for _ in range(2)] == [dict, State]
 
 
 def test_what_a_disk_held_is_decoded_to_its_type_too() -> None:
     line = b'{"index":1,"time":1,"process":"n1","type":"info","f":"stored","value":{"sid":1,"file":"%s"}}\n'
-    decoding = Decoding(RunOp({"n1": ServerEntry(1)}, EnsembleSettings()))
-    assert [type(decoding.decode_lines(line % (200 * b"x"))[0].value) for _ in range(2)] == [dict, OnDisk]
+    decoding = FastDecoder(RunOp({"n1": ServerEntry(1)}, EnsembleSettings()))
+    assert [type(decoding.decode_lines(line % (200 * b"x"))[0].value) for _ in range(2)] == [dict, Stored]
 
 
 def test_random_histories_get_the_same_verdict(tmp_path: Path) -> None:

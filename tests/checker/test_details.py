@@ -8,9 +8,9 @@ import pytest
 
 from onethrone.checker import group_results, inconclusive
 from onethrone.checker.history import HistoryError, Op, ReorderBuffer, read
-from onethrone.checker.intervals import Spells
-from onethrone.checker.promises.durability import FAILED, Values
-from onethrone.checker.results import Reason, Result, unreported
+from onethrone.checker.intervals import RoleIntervals
+from onethrone.checker.promises.durability import FAILED, ValueTable
+from onethrone.checker.results import Reason, Result, not_reported
 from onethrone.checker.verdict import check
 from tests.checker.clock_errors import SECOND, assert_spans, report, split
 from tests.checker.story import Story, good
@@ -24,7 +24,7 @@ def test_a_value_that_was_acknowledged_without_an_invoke_must_not_be_lost(tmp_pa
 
 
 def test_a_read_of_everything_names_the_failed_values_in_it() -> None:
-    values = Values()
+    values = ValueTable()
     values.page(5)[5] = FAILED
     assert values.commit([(0, 9)]) == ([5], [5])
 
@@ -72,9 +72,9 @@ def test_votes_are_counted_when_they_are_given(tmp_path: Path) -> None:
 
 
 def test_groups_that_report_nothing_count_only_if_none_reports_anything() -> None:
-    silent = unreported("votes", "no votes")
-    assert group_results.merged("votes", {"a": Result("votes", True), "b": silent}) == Result("votes", True)
-    assert group_results.merged("votes", {"b": silent}) == Result(
+    silent = not_reported("votes", "no votes")
+    assert group_results.merge("votes", {"a": Result("votes", True), "b": silent}) == Result("votes", True)
+    assert group_results.merge("votes", {"b": silent}) == Result(
         "votes", "unknown", [], 0, [Reason("not-reported", "no votes (group b)", groups=("b",))], {}, False
     )
 
@@ -97,7 +97,7 @@ def test_starvation_may_have_begun_before_a_state_that_is_sorted_ahead_of_it(tmp
 
 
 def test_a_state_is_possibly_current_at_the_instant_of_its_end() -> None:
-    spells = Spells(["n1"])
+    spells = RoleIntervals(["n1"])
     spells.feed(Op(1, 10, "n1", "info", "state"), 10, "n1", (1, 1), leads=True)
     spells.feed(Op(2, 20, "n1", "info", "state"), 20, "n1", None, leads=False)
     assert spells.may_have_converged(["n1"], 20, 30) == [(20, 1, 20, 2)]

@@ -50,7 +50,7 @@ def test_the_example_of_the_docs_is_not_valid_by_luck(tmp_path: Path) -> None:
         schema.State,
         schema.Started,
         schema.Stopped,
-        schema.OnDisk,
+        schema.Stored,
         schema.Granted,
         schema.Healed,
         schema.Starved,
@@ -78,7 +78,7 @@ def documented(name: str) -> bool:
 
 
 def test_every_f_effect_and_promise_is_documented() -> None:
-    names = {*parsing._of_controller, *parsing._of_server, "create", "read", "read-all", *PROMISE_NAMES, *RENAMED}
+    names = {*parsing._CONTROLLER_OPS, *parsing._SERVER_OPS, "create", "read", "read-all", *PROMISE_NAMES, *RENAMED}
     assert [name for name in names if f"`{name}`" not in PAGE] == []
     assert [kind for kind in (*ON_HOSTS, *ON_LINKS) if f'{{"{kind}": ' not in PAGE] == []
 

@@ -11,52 +11,52 @@ from hypothesis import strategies as st
 
 import onethrone.checker.effects
 from onethrone.checker.cluster_state import ClusterState
-from onethrone.checker.effects import ON_HOSTS, ON_LINKS, Atom, EffectProblem, Effects
+from onethrone.checker.effects import ON_HOSTS, ON_LINKS, Effect, Effects, InvalidEffect
 from onethrone.checker.schema import EnsembleSettings, RunOp, ServerEntry
 
 HOSTS = ["n1", "n2", "n3"]
 
 host = st.sampled_from(HOSTS)
-atoms = st.one_of(
+to_tuples = st.one_of(
     st.tuples(st.sampled_from(ON_HOSTS), host),
     st.tuples(st.sampled_from(ON_LINKS), host, host).filter(lambda atom: atom[1] != atom[2]),
     st.tuples(st.just("unknown"), st.sampled_from(["gremlins", "heat"])),
 )
 
 
-def told(atom: Atom) -> dict[str, Any]:
+def told(atom: Effect) -> dict[str, Any]:
     kind, *where = atom
     if kind == "unknown":
         return {where[0]: True}
     return {kind: where} if len(where) == 1 else {kind: {where[0]: [where[1]]}}
 
 
-@given(st.frozensets(atoms), st.frozensets(atoms))
-def test_sets_of_effects_are_what_sets_of_words_are(a: frozenset[Atom], b: frozenset[Atom]) -> None:
+@given(st.frozensets(to_tuples), st.frozensets(to_tuples))
+def test_sets_of_effects_are_what_sets_of_words_are(a: frozenset[Effect], b: frozenset[Effect]) -> None:
     effects = Effects(HOSTS)
-    x, y = effects.of(map(told, sorted(a))), effects.of(map(told, sorted(b)))
-    assert effects.atoms(x) == a
-    assert effects.atoms(x | y) == a | b
-    assert effects.atoms(x & y) == a & b
-    assert effects.atoms(x & ~y) == a - b
-    assert set(effects.hosts_down(x)) == {atom[1] for atom in a if atom[0] == "down"}
-    assert set(effects.hosts_down(effects.paused(x))) == {atom[1] for atom in a if atom[0] == "paused"}
+    x, y = effects.parse(map(told, sorted(a))), effects.parse(map(told, sorted(b)))
+    assert effects.to_tuples(x) == a
+    assert effects.to_tuples(x | y) == a | b
+    assert effects.to_tuples(x & y) == a & b
+    assert effects.to_tuples(x & ~y) == a - b
+    assert set(effects.hosts_in(x)) == {atom[1] for atom in a if atom[0] == "down"}
+    assert set(effects.hosts_in(effects.paused(x))) == {atom[1] for atom in a if atom[0] == "paused"}
     hit = {host for host in HOSTS for atom in a if atom[0] == "unknown" or (atom[0] in ON_HOSTS and atom[1] == host)}
-    assert set(effects.hosts_down(effects.unfit(x))) == hit
+    assert set(effects.hosts_in(effects.unhealthy(x))) == hit
     for name in HOSTS:
         about = {atom for atom in a if atom[0] != "unknown" and atom[1] == name}
-        assert effects.atoms(x & effects.about(name)) == about
+        assert effects.to_tuples(x & effects.all_on(name)) == about
 
 
-@given(st.frozensets(atoms), st.booleans())
-def test_hosts_are_apart_by_what_is_said_of_their_links(a: frozenset[Atom], degraded: bool) -> None:
+@given(st.frozensets(to_tuples), st.booleans())
+def test_hosts_are_apart_by_what_is_said_of_their_links(a: frozenset[Effect], degraded: bool) -> None:
     effects = Effects(HOSTS)
     cut = {atom[1:] for atom in a if atom[0] == "drops" or (degraded and atom[0] == "degraded")}
-    one_way, both_ways = effects.apart(effects.of(map(told, sorted(a))), degraded)
+    one_way, both_ways = effects.cut_links(effects.parse(map(told, sorted(a))), degraded)
     for name, from_one, from_both in zip(HOSTS, one_way, both_ways, strict=True):
         ways = {other: {(name, other), (other, name)} & cut for other in HOSTS}
-        assert set(effects.hosts_down(from_one)) == {other for other in HOSTS if ways[other]}
-        assert set(effects.hosts_down(from_both)) == {other for other in HOSTS if len(ways[other]) == 2}
+        assert set(effects.hosts_in(from_one)) == {other for other in HOSTS if ways[other]}
+        assert set(effects.hosts_in(from_both)) == {other for other in HOSTS if len(ways[other]) == 2}
 
 
 def test_the_world_tells_its_effects_in_words() -> None:
@@ -64,13 +64,13 @@ def test_the_world_tells_its_effects_in_words() -> None:
         RunOp({name: ServerEntry(sid) for sid, name in enumerate(HOSTS, 1)}, EnsembleSettings(100, 5, 2))
     )
     for effect, words in (({"paused": ["n2"]}, {("paused", "n2")}), ({}, set())):
-        world.fault_state.possible = world.fault_state.sure = world.effects.of([effect])
+        world.fault_state.possible = world.fault_state.sure = world.effects.parse([effect])
         assert world.possible == world.sure == words
 
 
 def test_a_host_always_hears_itself() -> None:
     effects = Effects(HOSTS)
-    assert effects.atoms(effects.of([{"drops": {"n1": ["n1", "n2"]}}])) == {("drops", "n1", "n2")}
+    assert effects.to_tuples(effects.parse([{"drops": {"n1": ["n1", "n2"]}}])) == {("drops", "n1", "n2")}
 
 
 @pytest.mark.parametrize(
@@ -85,8 +85,8 @@ def test_a_host_always_hears_itself() -> None:
     ],
 )
 def test_effects_that_cannot_be_meant_are_refused(effect: dict[str, Any], words: str) -> None:
-    with pytest.raises(EffectProblem, match=words):
-        Effects(HOSTS).of([effect])
+    with pytest.raises(InvalidEffect, match=words):
+        Effects(HOSTS).parse([effect])
 
 
 def test_the_example_of_the_module_is_true() -> None:

@@ -90,9 +90,9 @@ def test_a_toggle_of_a_flap_keeps_sure_what_both_states_share() -> None:
     assert told.majority is None
     told.fault("ok", "change", [])
     assert told.majority == "n1 n2 n3"
-    assert [fault["fault"] for fault in told.world.faults_now()] == ["f1"]
+    assert [fault["fault"] for fault in told.world.active_faults()] == ["f1"]
     told.fault("ok", "stop", [])
-    assert told.world.faults_now() == []
+    assert told.world.active_faults() == []
 
 
 def test_what_was_verified_counts_not_what_was_asked() -> None:
@@ -231,20 +231,20 @@ def test_hierarchical_quorums_decide_who_is_a_majority() -> None:
 
 def test_a_quorum_is_more_than_half_of_distinct_voters() -> None:
     quorum = Quorum({1, 2, 3, 4})
-    assert not quorum.of([1, 2])
-    assert not quorum.of([1, 1, 1, 2, 9])
-    assert not quorum.of([])
-    assert quorum.of([4, 2, 1])
+    assert not quorum.is_quorum([1, 2])
+    assert not quorum.is_quorum([1, 1, 1, 2, 9])
+    assert not quorum.is_quorum([])
+    assert quorum.is_quorum([4, 2, 1])
 
 
 def test_groups_and_weights() -> None:
     """The examples of QuorumHierarchical: two of three in two of three groups; a group without weight is left out."""
     quorum = Quorum(range(1, 10), [{1, 2, 3}, {4, 5, 6}, {7, 8, 9}], {7: 0, 8: 0, 9: 0})
-    assert quorum.of([1, 2, 4, 5])
-    assert not quorum.of([1, 2, 7, 8, 9])
+    assert quorum.is_quorum([1, 2, 4, 5])
+    assert not quorum.is_quorum([1, 2, 7, 8, 9])
     heavy = Quorum({1, 2, 3}, [{1, 2, 3}], {1: 3})
-    assert heavy.of([1])
-    assert not heavy.of([2, 3])
+    assert heavy.is_quorum([1])
+    assert not heavy.is_quorum([2, 3])
 
 
 @pytest.mark.parametrize(
@@ -291,7 +291,7 @@ def test_a_server_that_cannot_say_that_it_started_is_up_when_its_last_kill_is_ov
     told.fault("ok", "stop", [], "f2")
     told("n1", "info", "state", {"role": "LOOKING"})
     assert told.majority == "n1 n2 n3"
-    assert told.world.fault_state.stopped_by_themselves == []
+    assert told.world.fault_state.unexplained_stops == []
 
 
 def test_a_server_is_fit_from_its_first_report_not_from_its_start() -> None:
@@ -316,7 +316,7 @@ def test_a_server_that_was_only_perhaps_killed_keeps_its_state() -> None:
 def test_no_server_is_fit_under_an_effect_that_nobody_knows() -> None:
     told = Told()
     told.fault("invoke", "start", [{"gremlins": ["n1"]}])
-    assert not any(told.world.fit(host) for host in told.run.ensemble)
+    assert not any(told.world.healthy(host) for host in told.run.ensemble)
 
 
 FOLLOWER = {"role": "FOLLOWING", "phase": "broadcast", "leader": 3, "epoch": 2}
@@ -366,9 +366,9 @@ def test_a_server_that_started_stays_up_whatever_becomes_of_the_stop_of_its_faul
 def test_a_fault_that_did_not_happen_is_in_force_for_nobody() -> None:
     told = Told()
     told.fault("invoke", "start", ISOLATE_N1)
-    assert [fault["fault"] for fault in told.world.faults_now()] == ["f1"]
+    assert [fault["fault"] for fault in told.world.active_faults()] == ["f1"]
     told.fault("fail", "start", ISOLATE_N1)
-    assert told.world.faults_now() == []
+    assert told.world.active_faults() == []
 
 
 def test_a_violation_says_whether_a_fault_was_surely_in_force() -> None:
@@ -376,7 +376,7 @@ def test_a_violation_says_whether_a_fault_was_surely_in_force() -> None:
     surely = []
     for type, step in [("invoke", "start"), ("ok", "start"), ("invoke", "stop"), ("fail", "stop"), ("info", "stop")]:
         told.fault(type, step, ISOLATE_N1)
-        surely += [fault["surely"] for fault in told.world.faults_now()]
+        surely += [fault["surely"] for fault in told.world.active_faults()]
     assert surely == [False, True, False, True, False]
     told.fault("ok", "stop", [])
-    assert told.world.faults_now() == []
+    assert told.world.active_faults() == []

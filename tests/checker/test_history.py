@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from onethrone.checker.history import History, HistoryError, Op, ReorderBuffer, Writer, decode, encode, ordered, read
-from onethrone.checker.history.ordering import TOGETHER
+from onethrone.checker.history.ordering import DROP_BATCH
 from onethrone.checker.history.reader import open_file
 
 
@@ -252,8 +252,8 @@ def test_the_window_holds_a_bounded_number_of_ops() -> None:
     for i in range(1000):
         order.push(host_op(i, i))
         order.pop_ready()
-        held.append(len(order._held) - order._first)
-        assert len(order._held) <= 10 + TOGETHER + 1
+        held.append(len(order._buffer) - order._first)
+        assert len(order._buffer) <= 10 + DROP_BATCH + 1
     assert max(held) == 10
 
 

@@ -28,10 +28,10 @@ def test_late_leaders_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: 
 
 def test_ops_that_were_given_out_are_dropped() -> None:
     order = ReorderBuffer(window_ns=1)
-    for index in range(3 * ordering.TOGETHER):
+    for index in range(3 * ordering.DROP_BATCH):
         order.push(Op(index, index, "n1", "info", "state"))
     order.pop_ready()
-    assert len(order._held) < ordering.TOGETHER
+    assert len(order._buffer) < ordering.DROP_BATCH
 
 
 @pytest.mark.parametrize(("after_bytes", "ratio", "refused"), [(1, 2, True), (1, 200, False), (10**9, 2, False)])
@@ -66,14 +66,14 @@ def test_a_group_that_is_made_minutes_later_knows_what_its_servers_started_with(
     told_of({"early": HOSTS}, story).tell("controller", "info", "group", {"group": "late", "members": HOSTS}, at=201)
     story.end(at=202)
     at_once = story.check(tmp_path).to_dict()
-    monkeypatch.setattr(dispatch, "TOGETHER", 1)
+    monkeypatch.setattr(dispatch, "BATCH_OPS", 1)
     assert story.check(tmp_path).to_dict() == at_once
 
 
 def test_notes_on_silent_connections_are_limited() -> None:
-    found = tcp_backoff.Silence()
+    found = tcp_backoff.BackoffNotes()
     for _ in range(2 * tcp_backoff.NOTES_MAX):
-        found.look(Op(1, 1, "nemesis", "ok", "partition", {"evidence": {"n1": {"silent_ms": {"a:1": 9000}}}}))
+        found.feed(Op(1, 1, "nemesis", "ok", "partition", {"evidence": {"n1": {"silent_ms": {"a:1": 9000}}}}))
     assert len(found.notes) == tcp_backoff.NOTES_MAX
 
 
@@ -87,7 +87,7 @@ def test_notes_on_missing_lines_are_limited(tmp_path: Path) -> None:
 def test_a_complaint_counts_at_least_once() -> None:
     errors = ReportedErrors()
     errors.add(Op(1, 1, "n1", "info", "complaint", {"count": 0}))
-    assert errors.found[0].count == 1
+    assert errors.errors[0].count == 1
 
 
 def test_a_writer_closes_its_file_once(tmp_path: Path) -> None:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import ast
-import doctest
 from pathlib import Path
 
 import pytest
 
 from onethrone.checker import catalog
 from onethrone.checker.effects import ON_HOSTS
-from onethrone.checker.inconclusive import Happened
+from onethrone.checker.inconclusive import RunFacts
 from onethrone.checker.summary import summarize
 from onethrone.checker.verdict import check
 from onethrone.nemesis.faults import KINDS
@@ -51,7 +50,7 @@ def test_the_summary_names_the_first_violation_of_safety_although_liveness_broke
 
 def test_without_a_violation_of_safety_the_summary_names_the_first_of_all() -> None:
     verdict = check(HISTORIES / "bad-majority-without-a-leader.jsonl")
-    assert verdict.summary == summarize(False, {r.name: r for r in verdict.results}, [], [], Happened()).text
+    assert verdict.summary == summarize(False, {r.name: r for r in verdict.results}, [], [], RunFacts()).text
     assert verdict.violations[0].message in verdict.summary
     assert "convergence broken; first at" in verdict.summary
 
@@ -82,15 +81,8 @@ def test_an_old_name_means_each_promise_that_it_became() -> None:
         "leader-history",
         "durability",
     )
-    assert "best-history" in catalog.PromiseNames(["epochs", "durability"])
-    assert "best-history" not in catalog.PromiseNames(["epochs"])
-    assert "epochs" in catalog.PromiseNames(["epochs"])
     assert {catalog.legacy_name(name) for name in catalog.RENAMED["best-history"]} == {"best-history"}
     assert catalog.legacy_name("epochs") == "epochs"
-
-
-def test_the_examples_of_the_names_are_true() -> None:
-    assert doctest.testmod(catalog, raise_on_error=True).attempted == 2
 
 
 def strings(file: Path) -> set[str]:

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from onethrone.checker.dispatch import Dispatcher
+from onethrone.checker.intervals import FOREVER
 from onethrone.checker.promises.durability import LISTED_MAX
-from onethrone.checker.servers import FOR_EVER
 from tests.checker.story import CONVERGENCE_S, Story, good
 from tests.checker.verdicts import violations
 
@@ -56,14 +56,14 @@ def test_states_that_no_verdict_needs_any_more_are_forgotten() -> None:
     for n in range(3600):
         story.elect("n3", epoch=n + 1, at=1 + 10 * n)
         story.state("n3", at=5 + 10 * n)
-    routing = Dispatcher(FOR_EVER)
+    dispatcher = Dispatcher(FOREVER)
     kept: list[int] = []
     ops: Any = story.ops
     for begin in range(0, len(ops), 1000):
-        routing.feed(ops[begin : begin + 1000])
-        routing.dispatch_ready()
-        assert routing.world is not None
-        kept.append(max(len(spells) for spells in routing.world.spells.kept.values()))
+        dispatcher.feed(ops[begin : begin + 1000])
+        dispatcher.dispatch_ready()
+        assert dispatcher.cluster is not None
+        kept.append(max(len(spells) for spells in dispatcher.cluster.intervals.by_host.values()))
     assert max(kept) <= 2 * 240 // 10
 
 
@@ -78,7 +78,7 @@ def test_of_the_time_of_states_that_were_not_kept_nothing_is_judged(
             story.state(host, at=1.0 + n)
     story.end(at=11.0)
     assert violations(story, "convergence", tmp_path) == []
-    monkeypatch.setattr("onethrone.checker.intervals.SPELLS_MAX", 3)
+    monkeypatch.setattr("onethrone.checker.intervals.INTERVALS_MAX", 3)
     assert violations(story, "convergence", tmp_path) == []
 
 

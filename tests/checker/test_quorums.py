@@ -29,7 +29,7 @@ def ensembles(draw: st.DrawFn) -> tuple[Quorum, Ensemble]:
 @given(ensembles(), st.lists(st.integers(0, 8)))
 def test_a_quorum_is_what_the_page_says(both: tuple[Quorum, Ensemble], sids: list[int]) -> None:
     quorum, ensemble = both
-    assert quorum.of(sids) is ensemble.is_quorum(sids)
+    assert quorum.is_quorum(sids) is ensemble.is_quorum(sids)
 
 
 @given(ensembles())

@@ -27,8 +27,8 @@ from onethrone.checker.dispatch import Dispatcher
 from onethrone.checker.group_results import combine
 from onethrone.checker.history import HistoryError, read
 from onethrone.checker.inconclusive import find_horizon
+from onethrone.checker.intervals import FOREVER
 from onethrone.checker.results import VIOLATIONS_MAX, Valid
-from onethrone.checker.servers import FOR_EVER
 from onethrone.checker.verdict import Verdict, build_verdict, check
 from tests.checker.story import Story, cut, good
 
@@ -240,9 +240,9 @@ RULES: dict[str, tuple[Any, str, Any]] = {
         nothing,
     ),
     "bad-one-server-never-joins": (
-        onethrone.checker.intervals.Spells,
+        onethrone.checker.intervals.RoleIntervals,
         "may_have_converged",
-        lambda _, members, since, until: [(since, 0, FOR_EVER, None)],
+        lambda _, members, since, until: [(since, 0, FOREVER, None)],
     ),
     "bad-throne-empties-without-a-fault": (onethrone.checker.promises.convergence.Convergence, "_judge", nothing),
     "bad-leader-without-quorum-stays": (
@@ -250,15 +250,23 @@ RULES: dict[str, tuple[Any, str, Any]] = {
         "may_have_quorum",
         lambda *_: True,
     ),
-    "bad-deaf-leader-stays": (onethrone.checker.effects.Effects, "apart", lambda *_, **__: ([0] * 3, [0] * 3)),
+    "bad-deaf-leader-stays": (onethrone.checker.effects.Effects, "cut_links", lambda *_, **__: ([0] * 3, [0] * 3)),
     "bad-leader-of-paused-followers-stays": (onethrone.checker.effects.Effects, "paused", lambda *_: 0),
-    "bad-accepted-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_fell", nothing),
-    "bad-current-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_fell", nothing),
-    "bad-epoch-on-the-disk-forgotten-in-a-restart": (onethrone.checker.promises.epochs.Epochs, "_load", nothing),
-    "bad-vote-vanished-within-its-epoch": (onethrone.checker.promises.votes, "keeps", lambda *_: True),
-    "bad-epoch-not-on-the-disk-after-a-kill": (onethrone.checker.promises.stored.StoredAsReported, "_lost", nothing),
+    "bad-accepted-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_add_decrease", nothing),
+    "bad-current-epoch-forgotten-in-a-crash": (onethrone.checker.promises.epochs.Epochs, "_add_decrease", nothing),
+    "bad-epoch-on-the-disk-forgotten-in-a-restart": (
+        onethrone.checker.promises.epochs.Epochs,
+        "_load_from_disk",
+        nothing,
+    ),
+    "bad-vote-vanished-within-its-epoch": (onethrone.checker.promises.votes, "may_succeed", lambda *_: True),
+    "bad-epoch-not-on-the-disk-after-a-kill": (
+        onethrone.checker.promises.stored.StoredState,
+        "_add_violation",
+        nothing,
+    ),
     "bad-acknowledged-value-lost": (
-        onethrone.checker.promises.durability.Values,
+        onethrone.checker.promises.durability.ValueTable,
         "committed_outside",
         lambda *_: iter(()),
     ),
@@ -289,16 +297,16 @@ def test_every_bad_history_has_a_rule_to_take_out() -> None:
 def test_the_verdict_does_not_depend_on_how_many_ops_come_at_a_time(
     name: str, together: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("onethrone.checker.dispatch.TOGETHER", together)
+    monkeypatch.setattr("onethrone.checker.dispatch.BATCH_OPS", together)
     path = HISTORIES / f"{name}.jsonl"
     verdicts = []
     for at_a_time in (1, 3, 7, 1000):
         history = read(path)
         ops = list(history)
-        routing = Dispatcher(find_horizon(history))
+        dispatcher = Dispatcher(find_horizon(history))
         for begin in range(0, len(ops), at_a_time):
-            routing.feed(copy.deepcopy(ops[begin : begin + at_a_time]))
-        verdicts.append(build_verdict(routing, history, history).to_dict())
+            dispatcher.feed(copy.deepcopy(ops[begin : begin + at_a_time]))
+        verdicts.append(build_verdict(dispatcher, history, history).to_dict())
     assert all(verdict == verdicts[0] for verdict in verdicts)
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from onethrone.checker import systems as named
+from onethrone.checker.summary import name_systems
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli import systems as option
@@ -248,5 +248,5 @@ def test_a_violation_says_of_which_system_the_servers_are(tmp_path: Path) -> Non
     ],
 )
 def test_the_system_stands_behind_the_first_mention_of_a_host(text: str, says: str) -> None:
-    assert named.named(text, {"n1": "A", "n10": "B"}) == says
-    assert named.named(text, {}) == text
+    assert name_systems(text, {"n1": "A", "n10": "B"}) == says
+    assert name_systems(text, {}) == text
