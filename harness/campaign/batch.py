@@ -33,9 +33,9 @@ from onethrone.checker.history import Op
 from onethrone.harness import describe_unexpected
 from onethrone.harness.campaign import coverage
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.journal import SEEDS, Job, spec_in
-from onethrone.harness.campaign.outcome import CountedOutcome, Trouble, failure_of
-from onethrone.harness.campaign.plan import PLAN, CampaignPlan, simulated
+from onethrone.harness.campaign.journal import SEEDS, Job, read_spec
+from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, failure_of
+from onethrone.harness.campaign.plan import PLAN, CampaignPlan, simulator_settings
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.simulator.branching import RunRecipe
@@ -48,18 +48,18 @@ _UNKNOWN = "unknown"
 """Stands for a signature's key where folders of unknown runs are counted."""
 
 
-class Line(msgspec.Struct, omit_defaults=True):
+class SeedRecord(msgspec.Struct, omit_defaults=True):
     """Of the file of seeds."""
 
     seed: int
-    outcome: CountedOutcome | None = None
+    outcome: JobOutcome | None = None
     before: int = 0
     """Number of runs that its search made before it."""
 
 
 def simulate(campaign: Path, folder: Path) -> None:
     """Does what is left of the batch in this folder.  Raises OSError."""
-    spec = spec_in(folder)
+    spec = read_spec(folder)
     job = spec.job
     total, done, begun = _so_far(folder / SEEDS)
     batch = _Batch(read_plan(campaign / PLAN), job, campaign, folder, dict(spec.kept))
@@ -70,13 +70,13 @@ def simulate(campaign: Path, folder: Path) -> None:
         for seed in range(job.seed + done, job.seed + job.seeds):
             if len(begun) >= TRIES:
                 trouble = _trouble(f"its process died or hung, {TRIES} times", job, begun[-1])
-                one = CountedOutcome(unknown=1, harness=[trouble])
+                one = JobOutcome(unknown=1, harness=[trouble])
             else:
                 if begun:
                     batch.catch_up(begun[-1])
-                _append(file, Line(seed, before=batch.made))
+                _append(file, SeedRecord(seed, before=batch.made))
                 one = batch.next(seed)
-            _append(file, Line(seed, one))
+            _append(file, SeedRecord(seed, one))
             total.add(one)
             begun = []
     total.bytes = outcomes.size_of(folder)
@@ -84,12 +84,12 @@ def simulate(campaign: Path, folder: Path) -> None:
     (folder / SEEDS).unlink()
 
 
-def given_up(folder: Path, job: Job, trouble: Trouble) -> CountedOutcome:
+def abandon(folder: Path, job: Job, trouble: JobProblem) -> JobOutcome:
     """What a batch that cannot go on has found.  Its other runs are unknown."""
     try:
         total, _, _ = _so_far(folder / SEEDS)
     except (OSError, msgspec.DecodeError):
-        total = CountedOutcome()
+        total = JobOutcome()
     total.unknown += job.seeds - total.runs
     total.harness.append(trouble)
     with contextlib.suppress(OSError):  # it is counted all the same
@@ -97,27 +97,27 @@ def given_up(folder: Path, job: Job, trouble: Trouble) -> CountedOutcome:
     return total
 
 
-def _trouble(why: str, job: Job, line: Line) -> Trouble:
+def _trouble(why: str, job: Job, line: SeedRecord) -> JobProblem:
     if not job.guided:
-        return Trouble(why, line.seed)
-    return Trouble(f"in run {line.before + 1} of this seed's search: {why}", line.seed - line.before)
+        return JobProblem(why, line.seed)
+    return JobProblem(f"in run {line.before + 1} of this seed's search: {why}", line.seed - line.before)
 
 
-def _append(file: io.FileIO, line: Line) -> None:
+def _append(file: io.FileIO, line: SeedRecord) -> None:
     """Raises OSError.  What is written of a line then is taken away when the batch goes on."""
     left = memoryview(msgspec.json.encode(line) + b"\n")
     while left:
         left = left[file.write(left) or 0 :]
 
 
-def _so_far(path: Path) -> tuple[CountedOutcome, int, list[Line]]:
+def _so_far(path: Path) -> tuple[JobOutcome, int, list[SeedRecord]]:
     """The sum of the seeds that are done, their number, and a line for each time that the next one was begun."""
-    total, done = CountedOutcome(), 0
-    begun: list[Line] = []
+    total, done = JobOutcome(), 0
+    begun: list[SeedRecord] = []
     if not path.exists():
         return total, done, begun
     whole = 0
-    decoder = msgspec.json.Decoder(Line)
+    decoder = msgspec.json.Decoder(SeedRecord)
     with path.open("rb") as file:
         for text in file:
             if not text.endswith(b"\n"):
@@ -144,15 +144,15 @@ class _Batch:
         self.made = 0
         """Number of runs that the present search has made."""
 
-    def catch_up(self, line: Line) -> None:
+    def catch_up(self, line: SeedRecord) -> None:
         """Repeats the search of a line up to its run."""
         for seed in range(line.seed - line.before, line.seed):
             self._run(seed)
             (self._folder / SEEDS).touch()  # for the controller, which would take it for hung
 
-    def next(self, seed: int) -> CountedOutcome:
+    def next(self, seed: int) -> JobOutcome:
         """Raises OSError: there is no room, so the batch ends here, and goes on when there is some."""
-        found, line = CountedOutcome(), Line(seed, before=self.made)
+        found, line = JobOutcome(), SeedRecord(seed, before=self.made)
         try:
             self._count(*self._run(seed), found)
         except OSError:
@@ -160,7 +160,7 @@ class _Batch:
         except Exception as error:  # noqa: BLE001 - a defect of ours must name its seed, and lose no other
             traceback.print_exc()
             if not found.invalid:
-                found = CountedOutcome(unknown=1)
+                found = JobOutcome(unknown=1)
             found.harness.append(_trouble(f"the simulator failed: {describe_unexpected(error)}", self._job, line))
         if not found.valid:
             self._runs, self.made = iter(()), 0
@@ -169,7 +169,9 @@ class _Batch:
     def _run(self, seed: int) -> tuple[RunRecipe, SimulatedRun]:
         plan, job = self._plan, self._job
         kinds = plan.mixes[job.mix]
-        recipe = RunRecipe(seed, job.servers, None, job.bug, simulated(plan, plan.setting(job.setting), job.servers))
+        recipe = RunRecipe(
+            seed, job.servers, None, job.bug, simulator_settings(plan, plan.setting(job.setting), job.servers)
+        )
         if not job.guided:
             recipe = recipe._replace(parameters=draw_parameters(seed, kinds))
             return recipe, recipe.run()
@@ -180,7 +182,7 @@ class _Batch:
         self.made += 1
         return made
 
-    def _count(self, recipe: RunRecipe, run: SimulatedRun, found: CountedOutcome) -> None:
+    def _count(self, recipe: RunRecipe, run: SimulatedRun, found: JobOutcome) -> None:
         job, short = self._job, recipe.schedule is not None
         found.seconds, found.ops, found.marks = run.seconds, len(run.ops), {} if job.bug else run.reached
         core = run.failures[0].strip().splitlines()[-1] if run.failures else ""
@@ -191,11 +193,11 @@ class _Batch:
             failure.folder = "" if job.canary else self._keep(recipe, failure.signature.key)
         elif not found.valid:
             kept = self._keep(recipe, _UNKNOWN) if short else ""
-            found.unknowns.append(Trouble(core or run.verdict.summary, run.seed, kept))
+            found.unknowns.append(JobProblem(core or run.verdict.summary, run.seed, kept))
         if not job.bug:
             found.longest = run.verdict.longest
             with warn_on_error(f"the coverage of seed {run.seed} cannot be counted"):
-                found.coverage = covered(run.ops, job, run.seed)
+                found.coverage = coverage_of(run.ops, job, run.seed)
             if short:
                 found.coverage.elections, found.coverage.slowest = {}, []
 
@@ -217,7 +219,7 @@ class _Batch:
         return str(folder.relative_to(self._campaign))
 
 
-def keep_here(folder: Path) -> None:
+def save_run(folder: Path) -> None:
     """Runs the recipe on standard input into the folder.  An OSError goes to standard output."""
     try:
         pickle.load(sys.stdin.buffer).run(save_to=folder)
@@ -225,7 +227,7 @@ def keep_here(folder: Path) -> None:
         pickle.dump(error, sys.stdout.buffer)
 
 
-def covered(ops: list[Op], job: Job, seed: int) -> coverage.Coverage:
+def coverage_of(ops: list[Op], job: Job, seed: int) -> coverage.Coverage:
     """What the simulated run of this seed reached."""
     found = coverage.of([msgspec.structs.replace(op) for op in ops if op.process.__class__ is not int])
     for stretch in found.slowest:

@@ -95,7 +95,7 @@ def alive(campaign: Path) -> list[int]:
     return found
 
 
-def end_orphans(campaign: Path, end_s: float) -> int:
+def stop_orphans(campaign: Path, end_s: float) -> int:
     """Waits until the children of a controller that died are gone: the kernel told them to end.  How many there were.
 
     What is left after `end_s` is killed.

@@ -8,7 +8,7 @@ The rules:
     equally bad (Fisher's exact test).  Only runs of its system and planted bug count, in the worlds where it came.
 3.  A failure of the earlier night is *gone* only if the later one made such runs.  Otherwise it was *not run*.
 4.  A new failure is *worse* if the plan does not expect it, and either its system did not fail in the earlier night, or
-    its chance is below `LEVEL`, which all failures share.  One bug breaks promises in several ways, some of them
+    its chance is below `ALPHA`, which all failures share.  One bug breaks promises in several ways, some of them
     rarely: a night that happens to show one more of them says nothing about the code.
 5.  Times without a leader are compared for each kind of fault, in each world, with the rank test and the rules of
     `harness.experiments.failover.baseline`.
@@ -27,21 +27,21 @@ import msgspec
 from onethrone.checker.catalog import legacy_name
 from onethrone.checker.results import Valid
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import figures
-from onethrone.harness.campaign.coverage import BINS_A_DECADE, Coverage, Lengths
-from onethrone.harness.campaign.figures import Night
-from onethrone.harness.campaign.plan import PLAN, WORLDS, CampaignPlan
+from onethrone.harness.campaign import metrics
+from onethrone.harness.campaign.coverage import BINS_PER_DECADE, Coverage, Histogram
+from onethrone.harness.campaign.metrics import CampaignMetrics
+from onethrone.harness.campaign.plan import BACKENDS, PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.campaign.tally import Group, number
+from onethrone.harness.campaign.totals import FailureGroup, quantity
 from onethrone.harness.campaign.verdict import decide
-from onethrone.harness.experiments.failover.baseline import LEVEL, Change, judge
+from onethrone.harness.experiments.failover.baseline import ALPHA, Change, judge
 from onethrone.nemesis.formatting import join_names
 
 LISTED_MAX = 30
 """Maximum number of things that only one night reached, in lists."""
 
 
-class FailureInNights(msgspec.Struct, frozen=True):
+class FailureChange(msgspec.Struct, frozen=True):
     """A failure that only one of the nights shows."""
 
     change: Literal["new", "gone", "not run"]
@@ -64,7 +64,7 @@ class FailureInNights(msgspec.Struct, frozen=True):
     folder: str
 
 
-class TimesInNights(msgspec.Struct, frozen=True):
+class ElectionTimeChange(msgspec.Struct, frozen=True):
     """Times without a leader after one kind of fault."""
 
     world: str
@@ -78,7 +78,7 @@ class TimesInNights(msgspec.Struct, frozen=True):
     result: Change
 
 
-class ReachedByNight(msgspec.Struct, frozen=True):
+class CoverageSummary(msgspec.Struct, frozen=True):
     """What a night covered."""
 
     runs: int
@@ -91,7 +91,7 @@ class ReachedByNight(msgspec.Struct, frozen=True):
     """Faults by target, and partitions, that the other night never had."""
 
 
-class ComparedNights(msgspec.Struct, frozen=True, kw_only=True):
+class CampaignComparison(msgspec.Struct, frozen=True, kw_only=True):
     """What `onethrone compare --json` prints."""
 
     before: str
@@ -101,13 +101,13 @@ class ComparedNights(msgspec.Struct, frozen=True, kw_only=True):
     summary: str
     doubts: list[str]
     notes: list[str]
-    failures: list[FailureInNights]
+    failures: list[FailureChange]
     in_both: int
     """Failures that both nights show."""
-    times: list[TimesInNights]
+    times: list[ElectionTimeChange]
     level: float
     """The chance below which a change of a time is none by chance."""
-    reached: tuple[ReachedByNight, ReachedByNight]
+    reached: tuple[CoverageSummary, CoverageSummary]
 
 
 class _Identity(NamedTuple):
@@ -118,13 +118,13 @@ class _Identity(NamedTuple):
     bug: str
 
 
-class _ReadNight:
+class _Campaign:
     """One of the two."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.plan: CampaignPlan = read_plan(folder / PLAN)
-        self.found: Night = figures.read(folder)
+        self.found: CampaignMetrics = metrics.read(folder)
         self.verdict = decide(self.plan, self.found.tally)
         self.covered = Coverage()
         for coverage in self.found.sum.coverage.values():
@@ -135,9 +135,9 @@ class _ReadNight:
                 what = f"the campaign ran the setting {setting!r}, which this plan does not have"
                 raise UsageError(what, where=str(folder / PLAN), remedy="Restore the plan that it ran with.")
 
-    def failures(self, *, by_code: bool) -> dict[_Identity, list[Group]]:
+    def failures(self, *, by_code: bool) -> dict[_Identity, list[FailureGroup]]:
         """The groups of each failure, those that nobody expected first."""
-        failures: dict[_Identity, list[Group]] = {}
+        failures: dict[_Identity, list[FailureGroup]] = {}
         for group in self.verdict.groups:
             signature = group.failure.signature
             what = signature.code if by_code else legacy_name(signature.promise)
@@ -173,30 +173,30 @@ class _ReadNight:
         return faults | {f"partition {shape}" for shape in self.covered.partitions}
 
 
-def compare(before: Path, after: Path) -> ComparedNights:
+def compare(before: Path, after: Path) -> CampaignComparison:
     """Compare two campaigns' folders.  Raises UsageError."""
-    old, new = _ReadNight(before), _ReadNight(after)
+    old, new = _Campaign(before), _Campaign(after)
     by_code = all(group.failure.signature.code for night in (old, new) for group in night.verdict.groups)
     earlier, later = old.failures(by_code=by_code), new.failures(by_code=by_code)
-    failure_level = LEVEL / max(1, len(earlier | later))
+    failure_level = ALPHA / max(1, len(earlier | later))
     failures = [
         *(_new(key, groups, new, old, failure_level) for key, groups in later.items() if key not in earlier),
         *(_only_in(old, new, key, groups) for key, groups in earlier.items() if key not in later),
     ]
     pairs = list(_pairs(old.found.sum.coverage, new.found.sum.coverage))
-    level = LEVEL / max(1, len(pairs))
+    level = ALPHA / max(1, len(pairs))
     times = [_time(world, fault, was, now, level) for world, fault, was, now in pairs]
     fresh = [failure for failure in failures if failure.worse]
     longer = [time for time in times if time.result == "worse"]
     doubts = list(_doubts(old, new))
     valid: Valid = False if fresh or longer else "unknown" if doubts else True
     worse = [
-        *([number(len(fresh), "new failure")] if fresh else []),
-        *([f"{number(len(longer), 'time')} without a leader got longer"] if longer else []),
+        *([quantity(len(fresh), "new failure")] if fresh else []),
+        *([f"{quantity(len(longer), 'time')} without a leader got longer"] if longer else []),
     ]
     rare = sum(failure.change == "new" and not (failure.worse or failure.expected) for failure in failures)
-    fine = "Nothing got worse" + (f", but for {number(rare, 'new failure')} that chance can explain" if rare else "")
-    return ComparedNights(
+    fine = "Nothing got worse" + (f", but for {quantity(rare, 'new failure')} that chance can explain" if rare else "")
+    return CampaignComparison(
         before=str(before),
         after=str(after),
         valid=valid,
@@ -211,13 +211,13 @@ def compare(before: Path, after: Path) -> ComparedNights:
     )
 
 
-def _only_in(night: _ReadNight, other: _ReadNight, key: _Identity, groups: list[Group]) -> FailureInNights:
+def _only_in(night: _Campaign, other: _Campaign, key: _Identity, groups: list[FailureGroup]) -> FailureChange:
     """A failure that only `night` shows, as if that were the earlier one."""
     first = groups[0]
     failed = sum(count for group in groups for count in group.runs.values())
     worlds = {world for group in groups for world in group.runs}
     runs, others = night.runs_of(key, worlds), other.runs_of(key, worlds)
-    return FailureInNights(
+    return FailureChange(
         change="gone" if others else "not run",
         worse=False,
         promise=first.failure.signature.promise,
@@ -229,18 +229,18 @@ def _only_in(night: _ReadNight, other: _ReadNight, key: _Identity, groups: list[
         failed=failed,
         runs=runs,
         runs_of_other=others,
-        chance=all_in_one(failed, runs, others),
+        chance=failure_p_value(failed, runs, others),
         folder=first.failure.folder,
     )
 
 
-def _new(key: _Identity, groups: list[Group], new: _ReadNight, old: _ReadNight, level: float) -> FailureInNights:
+def _new(key: _Identity, groups: list[FailureGroup], new: _Campaign, old: _Campaign, level: float) -> FailureChange:
     failure = _only_in(new, old, key, groups)
     worse = not failure.expected and (not old.broke(key) or failure.chance < level)
     return msgspec.structs.replace(failure, change="new", worse=worse)
 
 
-def all_in_one(failed: int, runs: int, others: int) -> float:
+def failure_p_value(failed: int, runs: int, others: int) -> float:
     """The chance that `failed` runs, drawn from those of both nights, are all among the `runs` of one.
 
     >>> all_in_one(2, 10, 10)  # 10/20 * 9/19
@@ -254,26 +254,26 @@ def all_in_one(failed: int, runs: int, others: int) -> float:
     return chance
 
 
-def _pairs(old: dict[str, Coverage], new: dict[str, Coverage]) -> Iterator[tuple[str, str, Lengths, Lengths]]:
+def _pairs(old: dict[str, Coverage], new: dict[str, Coverage]) -> Iterator[tuple[str, str, Histogram, Histogram]]:
     """World, fault, and the times of both nights, where both have any."""
-    for world in WORLDS:
+    for world in BACKENDS:
         for after, lengths in sorted(new[world].elections.items()):
             before = old[world].elections.get(after)
             if before is not None and before.count and lengths.count:
                 yield world, after, before, lengths
 
 
-def _time(world: str, fault: str, old: Lengths, new: Lengths, level: float) -> TimesInNights:
+def _time(world: str, fault: str, old: Histogram, new: Histogram, level: float) -> ElectionTimeChange:
     chance, result = judge(_sample(new), _sample(old), level)
-    return TimesInNights(world, fault, old.quantile(0.5), new.quantile(0.5), old.count, new.count, chance, result)
+    return ElectionTimeChange(world, fault, old.quantile(0.5), new.quantile(0.5), old.count, new.count, chance, result)
 
 
-def _sample(lengths: Lengths) -> dict[float, int]:
+def _sample(lengths: Histogram) -> dict[float, int]:
     """How many lengths there are, by the middle of their bin."""
-    return {10 ** ((place + 0.5) / BINS_A_DECADE): count for place, count in lengths.bins.items()}
+    return {10 ** ((place + 0.5) / BINS_PER_DECADE): count for place, count in lengths.bins.items()}
 
 
-def _doubts(old: _ReadNight, new: _ReadNight) -> Iterator[str]:
+def _doubts(old: _Campaign, new: _Campaign) -> Iterator[str]:
     """Why the later night could have missed what the earlier one would have shown."""
     for world, system in sorted(old.runs().keys() - new.runs().keys()):
         yield f"the later night made no runs of {system} ({world})"
@@ -289,10 +289,10 @@ def _differ(old: CampaignPlan, new: CampaignPlan) -> bool:
     return (old.settings, old.mixes) != (new.settings, new.mixes)
 
 
-def _reached(night: _ReadNight, other: _ReadNight) -> ReachedByNight:
+def _reached(night: _Campaign, other: _Campaign) -> CoverageSummary:
     covered = night.covered
     only = sorted(night.cells() - other.cells())
-    return ReachedByNight(sum(night.runs().values()), covered.verified(), covered.epochs, len(covered.states), only)
+    return CoverageSummary(sum(night.runs().values()), covered.verified(), covered.epochs, len(covered.states), only)
 
 
 # ---- in words --------------------------------------------------------------------------------------------------------
@@ -301,7 +301,7 @@ def _reached(night: _ReadNight, other: _ReadNight) -> ReachedByNight:
 _TITLES = {"new": "New failures:", "gone": "Gone failures:", "not run": "Failures that the later night did not test:"}
 
 
-def table(found: ComparedNights) -> str:
+def table(found: CampaignComparison) -> str:
     """The comparison for the terminal."""
     lines = [f"{found.summary}.", "", *_columns(found)]
     for change, title in _TITLES.items():
@@ -309,7 +309,7 @@ def table(found: ComparedNights) -> str:
         if of_it:
             lines += ["", title, *map(_failure, of_it)]
     if found.in_both:
-        lines += ["", f"{number(found.in_both, 'failure')} in both nights."]
+        lines += ["", f"{quantity(found.in_both, 'failure')} in both nights."]
     if found.times:
         lines += ["", f"Median time without a leader, by the fault before it (worse is p < {found.level:.2g}):"]
         lines += map(_times, found.times)
@@ -325,25 +325,25 @@ def _listed(title: str, lines: Iterable[str]) -> list[str]:
     return ["", title, *items] if items else []
 
 
-def _columns(found: ComparedNights) -> list[str]:
+def _columns(found: CampaignComparison) -> list[str]:
     before, after = found.reached
     rows = [(name, getattr(before, name), getattr(after, name)) for name in ("runs", "faults", "epochs", "states")]
     return [f"{name:8}{then:>10}{now:>10}" for name, then, now in [("", "earlier", "later"), *rows]]
 
 
-def _failure(failure: FailureInNights) -> str:
+def _failure(failure: FailureChange) -> str:
     planted = f" (planted: {failure.bug})" if failure.bug else ""
     expected = ", expected" if failure.expected else ""
     chance = f"{failure.chance:.0%}" if failure.chance >= 0.01 else "under 1%"
     other = f"none of {failure.runs_of_other} in the other night; by chance: {chance}"
     return (
         f"  {failure.promise}: {failure.message}{planted}{expected}\n"
-        f"    {failure.failed} of {number(failure.runs, 'run')}, "
+        f"    {failure.failed} of {quantity(failure.runs, 'run')}, "
         f"{other if failure.runs_of_other else 'and the other night made no such runs'}"
     )
 
 
-def _times(time: TimesInNights) -> str:
+def _times(time: ElectionTimeChange) -> str:
     lengths = f"{_length(time.before_ms)} ({time.count_before}) -> {_length(time.after_ms)} ({time.count_after})"
     return f"  {time.world}, {time.after}: {lengths}, {time.result.replace('rounds', 'times')} (p = {time.chance:.2g})"
 

@@ -34,18 +34,18 @@ from types import FrameType
 import msgspec
 
 from onethrone.harness import HarnessError
-from onethrone.harness.campaign import follow
+from onethrone.harness.campaign import follow_up
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.batch import given_up
-from onethrone.harness.campaign.child import Child, end_orphans
+from onethrone.harness.campaign.batch import abandon
+from onethrone.harness.campaign.child import Child, stop_orphans
+from onethrone.harness.campaign.deadlines import BatchDeadlines, RunDeadlines
 from onethrone.harness.campaign.host_run import run_folder
-from onethrone.harness.campaign.journal import SEEDS, SPEC, Job, WorkSpec
-from onethrone.harness.campaign.ledger import BALLAST_BYTES, MB, Books
+from onethrone.harness.campaign.journal import SEEDS, SPEC, Job, JobSpec
 from onethrone.harness.campaign.notifier import Notifier
-from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, run_lengths_s, run_plan, spec_of
-from onethrone.harness.campaign.tally import DONE, Open, Tally, number
-from onethrone.harness.campaign.watch import RunWatch, SeedsWatch
+from onethrone.harness.campaign.state import BALLAST_BYTES, MB, CampaignState
+from onethrone.harness.campaign.totals import TIME_UP, PendingJob, Totals, quantity
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.plan import trust
 
@@ -64,15 +64,15 @@ JUDGE_OUT = "judge.out"
 
 
 @dataclass
-class RunningPlace:
+class Worker:
     """Where one job is done at a time."""
 
     name: str
     kind: str
     """"hosts", "simulate", or "follow": only what follows failures, where nothing is simulated."""
     child: Child | None = None
-    watch: RunWatch | SeedsWatch | None = None
-    open: Open | None = None
+    watch: RunDeadlines | BatchDeadlines | None = None
+    open: PendingJob | None = None
     judging: bool = False
     began: float = 0.0
     longest_s: float = 0.0
@@ -95,7 +95,7 @@ class Controller:
         self._say = say
         self._length_s = length_s
         self._run_lengths_s = run_lengths_s(plan)
-        self.books = Books(folder, plan, say)
+        self.books = CampaignState(folder, plan, say)
         self.books.on_full = self._disk_is_full
         self._notifier = Notifier(self.books, say)
         self._began = time.monotonic()
@@ -107,12 +107,12 @@ class Controller:
         self._alive_at = 0.0
         self._report: Child | None = None
         self._report_at = time.monotonic() + plan.report_s
-        self.places = [RunningPlace(ensemble, "hosts") for ensemble in plan.hosts.ensembles]
-        self.places += [RunningPlace(SIMULATOR, "simulate") for _ in range(plan.simulator.processes)]
+        self.places = [Worker(ensemble, "hosts") for ensemble in plan.hosts.ensembles]
+        self.places += [Worker(SIMULATOR, "simulate") for _ in range(plan.simulator.processes)]
         if not plan.simulator.processes:
-            self.places.append(RunningPlace(SIMULATOR, "follow"))
+            self.places.append(Worker(SIMULATOR, "follow"))
 
-    def run(self) -> Tally:
+    def run(self) -> Totals:
         """Goes on until the time is up.  HarnessError: the journal cannot be written, even with the kept room."""
         self._began = time.monotonic()
         with self._signalled():
@@ -162,8 +162,8 @@ class Controller:
             self._alive_at = now
             self.books.note("alive", rss_mb=_rss_mb(), free_mb=round(self.books.free() / MB))
         if not self._stop and now - self._began >= self._length_s:
-            self._halt(DONE)
-        if self._stop == DONE and now - self._began >= self._length_s + AFTER_S:
+            self._halt(TIME_UP)
+        if self._stop == TIME_UP and now - self._began >= self._length_s + AFTER_S:
             for place in self.places:
                 if place.child is not None and place.open is not None and not place.open.job.is_run:
                     place.child.end("the campaign's time is up")
@@ -174,7 +174,7 @@ class Controller:
             self._full = self._full or self.books.free() < BALLAST_BYTES
             self._halt(why)
 
-    def _look_at(self, place: RunningPlace) -> None:
+    def _look_at(self, place: Worker) -> None:
         assert place.child is not None
         if place.watch is not None:
             place.watch.look()
@@ -192,7 +192,7 @@ class Controller:
 
     # ---- what comes next -------------------------------------------------------------------------------------------
 
-    def _next(self, place: RunningPlace) -> None:
+    def _next(self, place: Worker) -> None:
         now = time.monotonic()
         waiting = next((o for o in self.books.waiting if self._is_ready(o, place, now)), None)
         if waiting is not None:
@@ -206,7 +206,7 @@ class Controller:
             if not self._stop:
                 self._start(place, self.books.next_run(kind, place.name))
 
-    def _is_ready(self, open_: Open, place: RunningPlace, now: float) -> bool:
+    def _is_ready(self, open_: PendingJob, place: Worker, now: float) -> bool:
         """Whether this place may take up a job that waits."""
         job = open_.job
         if job.kind == "hosts":
@@ -215,19 +215,19 @@ class Controller:
             return here and (open_.ended or (may_begin and now >= place.rest_until))
         if job.kind == "simulate":
             # One that has begun may hold violations, and they count only when it ends.
-            return place.kind == "simulate" and (not self._stop or (self._stop == DONE and open_.begun))
-        return place.kind != "hosts" and self._stop in ("", DONE)
+            return place.kind == "simulate" and (not self._stop or (self._stop == TIME_UP and open_.begun))
+        return place.kind != "hosts" and self._stop in ("", TIME_UP)
 
     def _follow_ups_left(self) -> bool:
         return self._is_overtime() and any(o.job.repeats or not o.job.is_run for o in self.books.waiting)
 
     def _is_overtime(self) -> bool:
         """Whether the time is up, but not yet for repeats and for what follows failures."""
-        return self._stop == DONE and time.monotonic() - self._began < self._length_s + AFTER_S
+        return self._stop == TIME_UP and time.monotonic() - self._began < self._length_s + AFTER_S
 
     # ---- a job -----------------------------------------------------------------------------------------------------
 
-    def _start(self, place: RunningPlace, open_: Open, *, judge: bool = False) -> None:
+    def _start(self, place: Worker, open_: PendingJob, *, judge: bool = False) -> None:
         """Starts a child for the job: the job itself, or the judgement on a run that has ended."""
         job = open_.job
         place.open, place.began, place.judging = open_, place.began if judge else time.monotonic(), judge
@@ -238,7 +238,7 @@ class Controller:
             if judge or (open_.ended and job.kind == "hosts"):
                 place.judging = True
                 how = _how_it_ended(open_)
-                why = follow.ending(open_.code, folder) if how == "failed" else open_.why
+                why = follow_up.exit_reason(open_.code, folder) if how == "failed" else open_.why
                 words = ["judge", str(self.folder), job.id, how, why]
             elif job.kind == "hosts":
                 words = self._run_on_hosts(job, folder)
@@ -246,8 +246,8 @@ class Controller:
                 self._save_spec(job, folder)
                 words = ["simulate", str(self.folder), job.id]
             else:
-                shutil.rmtree(follow.small(self.folder, job), ignore_errors=True)
-                words = follow.words(job, self.folder, deadlines.shrink_s)
+                shutil.rmtree(follow_up.shrunk_folder(self.folder, job), ignore_errors=True)
+                words = follow_up.arguments(job, self.folder, deadlines.shrink_s)
             place.child = Child(words, folder, deadlines.end_s, JUDGE_OUT if place.judging else "out")
         except OSError as error:
             self.books.no_room(error)
@@ -259,16 +259,16 @@ class Controller:
                 exit_codes.HARNESS_FAILED,
                 f"no process could be started: {error.strerror}",
             )
-            self._count(place, CountedOutcome(unknown=1, harness=[self._trouble(job, open_.why)]))
+            self._count(place, JobOutcome(unknown=1, harness=[self._trouble(job, open_.why)]))
             return
         if place.judging:
             place.child.allow(deadlines.judge_s, "judging")
             return
         self.books.note("begin", id=job.id, pid=place.child.pid)
         if job.kind == "hosts":
-            place.watch = RunWatch(folder, self.plan, self._run_lengths_s[job.setting], place.child)
+            place.watch = RunDeadlines(folder, self.plan, self._run_lengths_s[job.setting], place.child)
         elif job.kind == "simulate":
-            place.watch = SeedsWatch(folder, self.plan, place.child)
+            place.watch = BatchDeadlines(folder, self.plan, place.child)
         else:
             # What was made small is explained and written after the search.
             seconds = deadlines.replay_s if job.kind == "replay" else deadlines.shrink_s + 2 * deadlines.slack_s
@@ -285,9 +285,9 @@ class Controller:
 
     def _save_spec(self, job: Job, folder: Path) -> None:
         kept = {key: group.kept for key, group in self.books.tally.groups.items()}
-        (folder / SPEC).write_bytes(msgspec.json.encode(WorkSpec(job, kept)))
+        (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job, kept)))
 
-    def _ended(self, place: RunningPlace, code: int, why: str) -> None:
+    def _ended(self, place: Worker, code: int, why: str) -> None:
         """A place's child is gone."""
         open_ = place.open
         assert open_ is not None
@@ -301,8 +301,8 @@ class Controller:
                 place.open = None
                 return
             if found is None:
-                because = why or follow.ending(code, folder, JUDGE_OUT)
-                found = CountedOutcome(unknown=1, harness=[self._trouble(job, f"it could not be judged: {because}")])
+                because = why or follow_up.exit_reason(code, folder, JUDGE_OUT)
+                found = JobOutcome(unknown=1, harness=[self._trouble(job, f"it could not be judged: {because}")])
             self._count(place, found)
         elif job.kind == "hosts":
             self.books.note("end", id=job.id, code=code, why=why)
@@ -316,7 +316,7 @@ class Controller:
             self.books.note("end", id=job.id, code=code, why=why)
             self._followed(place, job, code, why)
 
-    def _batch_ended(self, place: RunningPlace, open_: Open, folder: Path, code: int, why: str) -> None:
+    def _batch_ended(self, place: Worker, open_: PendingJob, folder: Path, code: int, why: str) -> None:
         found = outcomes.load(folder) if code == 0 else None
         if found is None and why == INTERRUPTED:
             place.open = None  # it goes on where it was when the campaign does
@@ -325,14 +325,14 @@ class Controller:
             done = _bytes_of(folder / SEEDS)
             place.tries = place.tries + 1 if done == place.done else 1
             place.done = done
-            if place.tries < TRIES and self._stop in ("", DONE):
+            if place.tries < TRIES and self._stop in ("", TIME_UP):
                 self._start(place, open_)
                 return
-            if self._stop and self._stop != DONE:
+            if self._stop and self._stop != TIME_UP:
                 place.open = None
                 return
-            reason = why or follow.ending(code, folder)
-            found = given_up(folder, open_.job, self._trouble(open_.job, reason))
+            reason = why or follow_up.exit_reason(code, folder)
+            found = abandon(folder, open_.job, self._trouble(open_.job, reason))
         place.tries, place.done = 0, -1
         self.books.note("end", id=open_.job.id, code=code, why=why)
         self._count(place, found)
@@ -341,7 +341,7 @@ class Controller:
             if name == SPEC or not _bytes_of(path):
                 path.unlink(missing_ok=True)
 
-    def _count(self, place: RunningPlace, found: CountedOutcome) -> None:
+    def _count(self, place: Worker, found: JobOutcome) -> None:
         """Counts a run that is over, and lets its hosts rest if the harness failed there."""
         open_, place.open = place.open, None
         assert open_ is not None
@@ -355,7 +355,7 @@ class Controller:
 
     # ---- what follows a failure ------------------------------------------------------------------------------------
 
-    def _followed(self, place: RunningPlace, job: Job, code: int, why: str) -> None:
+    def _followed(self, place: Worker, job: Job, code: int, why: str) -> None:
         place.open = None
         if why != INTERRUPTED:  # else it is begun again by the next session
             self.books.followed(job, code, why)
@@ -376,9 +376,9 @@ class Controller:
     def _take_up(self) -> None:
         """What the controller before left: its children are ended, its jobs are judged, gone on with, or begun."""
         self.books.open()
-        left = end_orphans(self.folder, self.plan.deadlines.end_s)
+        left = stop_orphans(self.folder, self.plan.deadlines.end_s)
         if left:
-            self._say(f"{number(left, 'process of', 'processes of')} the controller before ended")
+            self._say(f"{quantity(left, 'process of', 'processes of')} the controller before ended")
         for open_ in list(self.books.tally.open.values()):
             self._take_up_job(open_)
         for group in self.books.tally.groups.values():  # a kill between counting a failure and planning what follows it
@@ -386,7 +386,7 @@ class Controller:
                 self.books.follow_up(group)
         self.books.plan_repeats()
 
-    def _take_up_job(self, open_: Open) -> None:
+    def _take_up_job(self, open_: PendingJob) -> None:
         job = open_.job
         folder = self.folder / "runs" / job.id
         if job.is_run and (found := outcomes.load(folder)) is not None:
@@ -452,9 +452,9 @@ class Controller:
                     place.child.kill()
                 time.sleep(LOOK_S)
 
-    def _trouble(self, job: Job, why: str) -> outcomes.Trouble:
+    def _trouble(self, job: Job, why: str) -> outcomes.JobProblem:
         folder = Path("runs") / job.id
-        return outcomes.Trouble(why, job.seed, str(folder), str(folder / "log"))
+        return outcomes.JobProblem(why, job.seed, str(folder), str(folder / "log"))
 
     @contextlib.contextmanager
     def _signalled(self) -> Iterator[None]:
@@ -468,7 +468,7 @@ class Controller:
             yield
 
 
-def _how_it_ended(run: Open) -> str:
+def _how_it_ended(run: PendingJob) -> str:
     """See `harness.campaign.host_run.judge`."""
     if run.why:
         return "cut" if run.why == INTERRUPTED else "late"

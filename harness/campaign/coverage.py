@@ -42,13 +42,13 @@ from onethrone.checker.history import Op, ReorderBuffer, read
 from onethrone.checker.parsing import parse_value
 from onethrone.checker.schema import InvalidValue, RunOp, Started, State, Stopped
 from onethrone.checker.time_account import TimeAccount
-from onethrone.harness.campaign.ranges import Amount, Measure
+from onethrone.harness.campaign.journal import Amount, Measure
 from onethrone.harness.results.groups import of_measured_group
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.targets import TARGETS
 
-BINS_A_DECADE = 20
+BINS_PER_DECADE = 20
 SLOWEST = 10
 STATES_MAX = 20_000
 """Abstract states that are kept apart; the rest is counted together under `MORE`."""
@@ -73,7 +73,7 @@ Counts = dict[str, Amount]
 Table = dict[str, Counts]
 
 
-class CoverageStretch(msgspec.Struct, array_like=True):
+class SlowElection(msgspec.Struct, array_like=True):
     """One of the longest times without a leader."""
 
     ms: Measure
@@ -89,26 +89,26 @@ class CoverageStretch(msgspec.Struct, array_like=True):
     """Of a simulated run, which leaves no folder: with these it can be had again."""
 
 
-class Lengths(msgspec.Struct):
+class Histogram(msgspec.Struct):
     """How long the stretches of one sort were: a histogram, with bins on a logarithmic scale of milliseconds."""
 
     count: Amount = 0
     total_ms: Measure = 0.0
     max_ms: Measure = 0.0
-    bins: dict[Annotated[int, msgspec.Meta(ge=0, le=15 * BINS_A_DECADE)], Amount] = {}
+    bins: dict[Annotated[int, msgspec.Meta(ge=0, le=15 * BINS_PER_DECADE)], Amount] = {}
 
     def __post_init__(self) -> None:
         if self.count != sum(self.bins.values()):
             raise ValueError("the bins do not add up to the count")
 
     def take(self, ms: float) -> None:
-        place = math.floor(BINS_A_DECADE * math.log10(max(ms, 1.0)))
+        place = math.floor(BINS_PER_DECADE * math.log10(max(ms, 1.0)))
         self.count += 1
         self.total_ms += ms
         self.max_ms = max(self.max_ms, ms)
         self.bins[place] = self.bins.get(place, 0) + 1
 
-    def add(self, other: Lengths) -> None:
+    def add(self, other: Histogram) -> None:
         self.count += other.count
         self.total_ms += other.total_ms
         self.max_ms = max(self.max_ms, other.max_ms)
@@ -120,7 +120,7 @@ class Lengths(msgspec.Struct):
         for place in sorted(self.bins):
             left -= self.bins[place]
             if left <= 0:
-                return min(self.max_ms, 10 ** ((place + 0.5) / BINS_A_DECADE))
+                return min(self.max_ms, 10 ** ((place + 0.5) / BINS_PER_DECADE))
         return self.max_ms
 
 
@@ -132,8 +132,8 @@ class Coverage(msgspec.Struct):
     victims: Table = {}
     partitions: Table = {}
     states: Counts = {}
-    elections: dict[str, Lengths] = {}
-    slowest: list[CoverageStretch] = []
+    elections: dict[str, Histogram] = {}
+    slowest: list[SlowElection] = []
     epochs: Amount = 0
     """Leaders that were established."""
 
@@ -146,7 +146,7 @@ class Coverage(msgspec.Struct):
         for state, count in other.states.items():
             self.enter(state, count)
         for after, lengths in other.elections.items():
-            self.elections.setdefault(after, Lengths()).add(lengths)
+            self.elections.setdefault(after, Histogram()).add(lengths)
         self.slowest = sorted(self.slowest + other.slowest, key=lambda s: -s.ms)[:SLOWEST]
         self.epochs += other.epochs
 
@@ -332,8 +332,8 @@ class _Reading:
                 self._elected((op.time - since) / 1e6, after, since / 1e9)
 
     def _elected(self, ms: float, after: str, at_s: float) -> None:
-        self.found.elections.setdefault(after, Lengths()).take(ms)
-        self.found.slowest.append(CoverageStretch(round(ms, 3), after, round(at_s, 3)))
+        self.found.elections.setdefault(after, Histogram()).take(ms)
+        self.found.slowest.append(SlowElection(round(ms, 3), after, round(at_s, 3)))
         self.found.slowest.sort(key=lambda stretch: -stretch.ms)
         del self.found.slowest[SLOWEST:]
 
@@ -392,7 +392,7 @@ def _cuts(kind: str) -> bool:
     return kind in KINDS and KINDS[kind].style == "cut"
 
 
-def never(found: Coverage, kinds: Collection[str]) -> dict[str, list[str]]:
+def unreached(found: Coverage, kinds: Collection[str]) -> dict[str, list[str]]:
     """What a storm of these kinds may reach and none did."""
     faults, victims, shapes = reachable(kinds)
     return {

@@ -11,17 +11,17 @@ import msgspec
 from onethrone.checker.history import HistoryError
 from onethrone.checker.schema import InvalidValue
 from onethrone.checker.verdict import Verdict, check
-from onethrone.harness.campaign import coverage, follow
+from onethrone.harness.campaign import coverage, follow_up
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.journal import Job, spec_in
-from onethrone.harness.campaign.outcome import CountedOutcome, Trouble, failure_of
+from onethrone.harness.campaign.journal import Job, read_spec
+from onethrone.harness.campaign.outcome import JobOutcome, JobProblem, failure_of
 from onethrone.harness.campaign.plan import PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
 from onethrone.harness.common.exit_codes import HOSTS_FAILED
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.best_effort import warn_on_error
 
-THINNED = ("results.json", "plan.toml", "schedule.json", "history.jsonl.gz")
+COMPACT_FILES = ("results.json", "plan.toml", "schedule.json", "history.jsonl.gz")
 """What is left of a passing run on hosts."""
 
 HOST_REASONS = frozenset({"starved", "hindered", "events-missing", "late-ops", "clock-error", "in-doubt"})
@@ -37,12 +37,12 @@ def judge(campaign: Path, folder: Path, how: str, why: str) -> None:
     or "cut", by the campaign's own end.
     """
     plan = read_plan(campaign / PLAN)
-    job = spec_in(folder).job
+    job = read_spec(folder).job
     run = run_folder(folder)
     log = str((folder / "log").relative_to(campaign))
-    found = CountedOutcome()
-    trouble = Trouble(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
-    hosts_failed = follow.printed(folder).get(HOSTS_FAILED) is True
+    found = JobOutcome()
+    trouble = JobProblem(why, job.seed, "" if run is None else str(run.relative_to(campaign)), log)
+    hosts_failed = follow_up.json_output(folder).get(HOSTS_FAILED) is True
     codes: set[str] = set()
     if run is None or not (run / "history.jsonl").exists():
         trouble.why = why or "it left no history"
@@ -68,7 +68,7 @@ def judge(campaign: Path, folder: Path, how: str, why: str) -> None:
     outcomes.save(found, folder)
 
 
-def _count(verdict: Verdict, plan: CampaignPlan, job: Job, how: str, trouble: Trouble, found: CountedOutcome) -> None:
+def _count(verdict: Verdict, plan: CampaignPlan, job: Job, how: str, trouble: JobProblem, found: JobOutcome) -> None:
     whole = how == "whole"
     found.judged(verdict.valid if whole or verdict.valid is False else "unknown", cut=how == "cut")
     found.summary = verdict.summary
@@ -86,7 +86,7 @@ def _count(verdict: Verdict, plan: CampaignPlan, job: Job, how: str, trouble: Tr
         found.harness.append(trouble)
 
 
-def _add_extras(run: Path, verdict: Verdict, job: Job, found: CountedOutcome) -> None:
+def _add_extras(run: Path, verdict: Verdict, job: Job, found: JobOutcome) -> None:
     """Adds the coverage, writes a missing report, and makes a passing run small.  None of it can cost the verdict."""
     from onethrone.harness.report.page import report_run, system_and_version
 
@@ -102,7 +102,7 @@ def _add_extras(run: Path, verdict: Verdict, job: Job, found: CountedOutcome) ->
         report_run(run, verdict)
     if found.valid and not job.bug and not found.complaints:
         with warn_on_error(f"{run}: it cannot be made small"):
-            thin(run)
+            compact(run)
 
 
 def run_folder(folder: Path) -> Path | None:
@@ -111,7 +111,7 @@ def run_folder(folder: Path) -> Path | None:
     return found[-1] if found else None
 
 
-def thin(run: Path) -> None:
+def compact(run: Path) -> None:
     """Makes a passing run small: its history compressed, and without logs, journals and report."""
     history = run / "history.jsonl"
     half = run / ".history.half"
@@ -119,7 +119,7 @@ def thin(run: Path) -> None:
         shutil.copyfileobj(plain, packed)
     half.replace(run / "history.jsonl.gz")
     for path in run.iterdir():
-        if path.name in THINNED:
+        if path.name in COMPACT_FILES:
             continue
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)

@@ -39,13 +39,14 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
+from msgspec import Meta
 
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 
 SPEC, SEEDS = "job.json", "seeds.jsonl"
-"""In a job's folder: its `WorkSpec`, and how far a batch has come."""
+"""In a job's folder: its `JobSpec`, and how far a batch has come."""
 
 FILE = "campaign.jsonl"
 REMEDY = "It was changed or damaged: put it back from a copy, or begin a new campaign; the runs that are there stay."
@@ -90,7 +91,7 @@ class Job(msgspec.Struct, omit_defaults=True):
         return self.kind in ("hosts", "simulate")
 
 
-class WorkSpec(msgspec.Struct):
+class JobSpec(msgspec.Struct):
     """What a job's child has to know."""
 
     job: Job
@@ -98,9 +99,9 @@ class WorkSpec(msgspec.Struct):
     """Key of a signature -> number of its runs' folders that are already kept."""
 
 
-def spec_in(folder: Path) -> WorkSpec:
+def read_spec(folder: Path) -> JobSpec:
     """Of the job with this folder."""
-    return msgspec.json.decode((folder / SPEC).read_bytes(), type=WorkSpec)
+    return msgspec.json.decode((folder / SPEC).read_bytes(), type=JobSpec)
 
 
 class CampaignJournal:
@@ -165,3 +166,12 @@ def read(folder: Path) -> Iterator[dict[str, Any]]:
 
 def job_of(entry: dict[str, Any]) -> Job:
     return msgspec.convert(entry["job"], Job)
+
+
+# The ranges of numbers in a campaign's files.  Readers refuse other numbers, so sums and dates cannot overflow.
+
+Amount = Annotated[int, Meta(ge=0, le=1 << 53)]
+RunsOfJob = Annotated[int, Meta(ge=0, le=10**6)]
+Measure = Annotated[float, Meta(ge=-1e15, le=1e15)]
+"""Seconds, milliseconds or megabytes."""
+UnixTime = Annotated[float, Meta(ge=0, le=1e11)]

@@ -14,15 +14,15 @@ from __future__ import annotations
 import re
 from xml.etree import ElementTree as ET
 
-from onethrone.harness.campaign.figures import Night
+from onethrone.harness.campaign.metrics import CampaignMetrics
 from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan
-from onethrone.harness.campaign.tally import Counted, Flown, number
+from onethrone.harness.campaign.totals import CanaryStats, RunCounts, quantity
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 
 _NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
-def junit(night: Night, plan: CampaignPlan) -> bytes:
+def junit(night: CampaignMetrics, plan: CampaignPlan) -> bytes:
     """The document."""
     verdict = decide(plan, night.tally)
     suites = ET.Element("testsuites", name=plan.name)
@@ -54,7 +54,7 @@ def _verdict(suites: ET.Element, verdict: CampaignVerdict) -> None:
         _tell(case, "error", verdict.sentence, "\n".join(verdict.doubts), "unknown")
 
 
-def _hosts(suites: ET.Element, night: Night, verdict: CampaignVerdict) -> None:
+def _hosts(suites: ET.Element, night: CampaignMetrics, verdict: CampaignVerdict) -> None:
     suite = ET.SubElement(suites, "testsuite", name=HOSTS)
     for row in night.sum.rows:
         if row.canary:
@@ -79,30 +79,30 @@ def _hosts(suites: ET.Element, night: Night, verdict: CampaignVerdict) -> None:
             _tell(case, "skipped", "the campaign cut it short", row.folder)
 
 
-def _simulator(suites: ET.Element, night: Night, verdict: CampaignVerdict) -> None:
+def _simulator(suites: ET.Element, night: CampaignMetrics, verdict: CampaignVerdict) -> None:
     suite = ET.SubElement(suites, "testsuite", name=SIMULATOR)
     for (world, setting, mix), counted in sorted(night.tally.by.items()):
         if world == SIMULATOR:
-            case = _case(suite, f"{setting}, {mix}: {number(counted.runs, 'run')}", SIMULATOR, counted.seconds)
+            case = _case(suite, f"{setting}, {mix}: {quantity(counted.runs, 'run')}", SIMULATOR, counted.seconds)
             _judge(case, verdict, setting, mix, counted)
 
 
-def _judge(case: ET.Element, verdict: CampaignVerdict, setting: str, mix: str, counted: Counted) -> None:
+def _judge(case: ET.Element, verdict: CampaignVerdict, setting: str, mix: str, counted: RunCounts) -> None:
     if counted.invalid and setting not in verdict.expected:
         groups = [group for group in verdict.groups if group.setting == setting]
         text = "\n".join(f"{group.id} {group.failure.signature.promise}: {group.failure.message}" for group in groups)
-        _tell(case, "failure", f"{number(counted.invalid, 'run')} broke a promise", text or f"{setting}, {mix}")
+        _tell(case, "failure", f"{quantity(counted.invalid, 'run')} broke a promise", text or f"{setting}, {mix}")
     elif counted.unknown:
-        _tell(case, "error", f"{number(counted.unknown, 'run is', 'runs are')} unknown", "", "unknown")
+        _tell(case, "error", f"{quantity(counted.unknown, 'run is', 'runs are')} unknown", "", "unknown")
 
 
-def _canary(suites: ET.Element, night: Night, verdict: CampaignVerdict) -> None:
+def _canary(suites: ET.Element, night: CampaignMetrics, verdict: CampaignVerdict) -> None:
     suite = ET.SubElement(suites, "testsuite", name="canary")
     for world in sorted({*night.tally.canary, *verdict.blind}):
         case = _case(suite, f"the planted bug is found: {world}", "canary", 0.0)
         if world in verdict.blind:
-            runs = night.tally.canary.get(world, Flown()).runs
-            _tell(case, "error", f"not found in {number(runs, 'run')}: the harness is blind", "", "blind")
+            runs = night.tally.canary.get(world, CanaryStats()).runs
+            _tell(case, "error", f"not found in {quantity(runs, 'run')}: the harness is blind", "", "blind")
 
 
 def _case(suite: ET.Element, name: str, kind: str, seconds: float) -> ET.Element:

@@ -9,15 +9,15 @@ from pathlib import Path
 from onethrone.checker.plural import plural
 from onethrone.harness.campaign.plan import PLAN
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.campaign.tally import Group, add_up
+from onethrone.harness.campaign.totals import FailureGroup, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.report.markdown import fenced, text
 from onethrone.harness.results import version
 
 
-def of_night(folder: Path) -> str:
+def of_campaign(folder: Path) -> str:
     """The Markdown of a campaign's folder.  Raises UsageError."""
-    plan, tally = read_plan(folder / PLAN), add_up(folder)
+    plan, tally = read_plan(folder / PLAN), read_totals(folder)
     verdict = decide(plan, tally)
     about = f"Campaign {plan.name}, {_date(tally.began_at)} to {_date(tally.last_at)}."
     parts = [f"## {text(verdict.sentence)}", text(f"{about} Judged by Onethrone {version.full()}.")]
@@ -30,7 +30,7 @@ def of_night(folder: Path) -> str:
     return "\n\n".join(parts) + "\n"
 
 
-def _failure(folder: Path, group: Group, verdict: CampaignVerdict) -> str:
+def _failure(folder: Path, group: FailureGroup, verdict: CampaignVerdict) -> str:
     """A distinct failure: what broke, how often, where, and the command that says more."""
     failure = group.failure
     bug = f", with the planted bug {failure.signature.bug}" if failure.signature.bug else ""

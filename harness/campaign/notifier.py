@@ -9,10 +9,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from onethrone.harness.campaign import follow
+from onethrone.harness.campaign import follow_up
 from onethrone.harness.campaign.child import Child
-from onethrone.harness.campaign.ledger import Books
 from onethrone.harness.campaign.plan import END, FIRST_FAILURE, VIOLATION
+from onethrone.harness.campaign.state import CampaignState
 
 DEADLINE_S = 60.0
 """For all tries together: a server may send a byte now and then for ever."""
@@ -21,7 +21,7 @@ DEADLINE_S = 60.0
 class Notifier:
     """Sends what the plan asks for, beside a campaign that goes on."""
 
-    def __init__(self, books: Books, say: Callable[[str], None]) -> None:
+    def __init__(self, books: CampaignState, say: Callable[[str], None]) -> None:
         self._books = books
         self._say = say
         self._on = books.plan.notify.on if books.plan.notify.url else ()
@@ -66,7 +66,7 @@ class Notifier:
         if code is None:
             return False
         if code:
-            why = self._child.why or follow.ending(code, self._books.folder / ".notify")
+            why = self._child.why or follow_up.exit_reason(code, self._books.folder / ".notify")
             self._say(f"the webhook was not called: {why}")
         self._child = None
         return True

@@ -11,15 +11,15 @@ from pathlib import Path
 
 import msgspec
 
+from onethrone.checker.catalog import legacy_name
 from onethrone.checker.history import JSON_ERRORS
 from onethrone.checker.reported_errors import ReportedError
 from onethrone.checker.results import Valid
 from onethrone.checker.summary import LongestTimes
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.plan import VIOLATION, Setting
-from onethrone.harness.campaign.ranges import Amount, Measure, RunsOfJob
-from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.journal import Amount, Measure, RunsOfJob
+from onethrone.harness.campaign.plan import VIOLATION, Target
 from onethrone.harness.common import files
 
 FILE = "outcome.json"
@@ -41,7 +41,7 @@ class Failure(msgspec.Struct, omit_defaults=True):
     """The run's, in the campaign's folder; empty: it was not kept."""
 
 
-def failure_of(verdict: Verdict, setting: Setting, bug: str, seed: int) -> Failure:
+def failure_of(verdict: Verdict, setting: Target, bug: str, seed: int) -> Failure:
     """The failure of a run with a violation.  Its first violation decides the group; later ones may follow from it."""
     first = verdict.violations[0]
     also = sorted({violation.promise for violation in verdict.violations} - {first.promise})
@@ -49,7 +49,7 @@ def failure_of(verdict: Verdict, setting: Setting, bug: str, seed: int) -> Failu
     return Failure(signature, first.message, seed, round(first.time / 1e9, 3), also)
 
 
-class Trouble(msgspec.Struct, omit_defaults=True):
+class JobProblem(msgspec.Struct, omit_defaults=True):
     """A run that is unknown, or that the harness failed at, and why."""
 
     why: str
@@ -58,7 +58,7 @@ class Trouble(msgspec.Struct, omit_defaults=True):
     log: str = ""
 
 
-class CountedOutcome(msgspec.Struct, omit_defaults=True):
+class JobOutcome(msgspec.Struct, omit_defaults=True):
     """What there is to count of a job."""
 
     valid: RunsOfJob = 0
@@ -69,8 +69,8 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
     """Runs that broke a promise, by the key of their signature."""
     failures: list[Failure] = []
     """The first of them."""
-    unknowns: list[Trouble] = []
-    harness: list[Trouble] = []
+    unknowns: list[JobProblem] = []
+    harness: list[JobProblem] = []
     """What failed in the harness itself; these runs are among the unknown, unless they broke a promise."""
     folder: str = ""
     """Of a run on hosts, in the campaign's folder."""
@@ -111,7 +111,7 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
         self.groups[key] = self.groups.get(key, 0) + 1
         self.failures.append(failure)
 
-    def add(self, other: CountedOutcome) -> None:
+    def add(self, other: JobOutcome) -> None:
         for name in ("valid", "invalid", "unknown", "cut", "seconds", "ops", "bytes"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         for failure in other.failures:
@@ -127,17 +127,17 @@ class CountedOutcome(msgspec.Struct, omit_defaults=True):
                 counts[name] = counts.get(name, 0) + count
 
 
-def save(outcome: CountedOutcome, folder: Path) -> None:
+def save(outcome: JobOutcome, folder: Path) -> None:
     """Whole or not at all.  Raises OSError."""
     half = folder / f".{FILE}.half"
     half.write_bytes(msgspec.json.encode(outcome))
     half.replace(folder / FILE)
 
 
-def load(folder: Path) -> CountedOutcome | None:
+def load(folder: Path) -> JobOutcome | None:
     """None where there is none, or none that can be read."""
     try:
-        return msgspec.json.decode(files.read(folder / FILE), type=CountedOutcome)
+        return msgspec.json.decode(files.read(folder / FILE), type=JobOutcome)
     except (OSError, *JSON_ERRORS):
         return None
 
@@ -145,3 +145,37 @@ def load(folder: Path) -> CountedOutcome | None:
 def size_of(folder: Path) -> int:
     """Bytes of all files below."""
     return sum(path.lstat().st_size for path in folder.rglob("*") if not path.is_dir())
+
+
+# When two failures are the same one: by the code of the first violation, the system, and the planted bug.
+#
+# What a planted bug broke is never taken for a failure of the correct server, and what a plan expects never hides the
+# same failure in a setting that does not expect it.
+#
+# Versions before 0.3 had no codes.  They grouped failures by the shape of the message, and their groups stay as they are.
+
+
+class Signature(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What all failures of a group have in common."""
+
+    promise: str
+    code: str = ""
+    """A key of `checker.catalog.CODES`."""
+    system: str = ""
+    bug: str = ""
+    """The planted one; empty is the correct server."""
+    expected: bool = False
+    """Whether the run's setting expects a violation."""
+    shape: str = ""
+    """In journals of versions before 0.3, it stands in place of the code."""
+
+    @property
+    def name(self) -> str:
+        """For people: "durability (lost-write)"."""
+        return f"{self.promise} ({self.code})" if self.code else self.promise
+
+    @property
+    def key(self) -> str:
+        """The name of the group in a journal."""
+        parts = (legacy_name(self.promise), self.code or self.shape, self.system, self.bug)
+        return "|".join([*parts, "expected"] if self.expected else parts)

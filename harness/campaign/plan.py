@@ -69,7 +69,7 @@ PLAN = "campaign.toml"
 HOSTS, SIMULATOR = "hosts", "simulator"
 VALID, VIOLATION = "valid", "violation"
 """What a setting may expect."""
-WORLDS = (HOSTS, SIMULATOR)
+BACKENDS = (HOSTS, SIMULATOR)
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 _A_NAME = "a name of at most 40 letters, digits, '.', '_' and '-'"
@@ -80,7 +80,7 @@ COMBINATIONS_MAX = 5000
 Deadline = Annotated[float, Meta(ge=0.1, le=DAY_S)]
 
 
-class OnHosts(msgspec.Struct, frozen=True):
+class HostsSection(msgspec.Struct, frozen=True):
     """Where runs on hosts take place."""
 
     ensembles: tuple[str, ...] = ("lab:5",)
@@ -101,7 +101,7 @@ class OnHosts(msgspec.Struct, frozen=True):
     directory: str = STATE_DIRECTORY
 
 
-class InSimulator(msgspec.Struct, frozen=True):
+class SimulatorSection(msgspec.Struct, frozen=True):
     """What is simulated beside them."""
 
     processes: Annotated[int, Meta(ge=0, le=1024)] = 1
@@ -113,7 +113,7 @@ class InSimulator(msgspec.Struct, frozen=True):
     """Simulated seconds of a drawn storm and its acts."""
 
 
-class Setting(msgspec.Struct, frozen=True):
+class Target(msgspec.Struct, frozen=True):
     """A system under test, and the ensembles that it forms."""
 
     name: str = "plain"
@@ -124,7 +124,7 @@ class Setting(msgspec.Struct, frozen=True):
     """The system's own settings; None where all of them are its defaults."""
     systems: dict[str, str] = msgspec.field(default_factory=dict)
     """By host, the system of its server, where that is not `system`."""
-    on: tuple[str, ...] = WORLDS
+    on: tuple[str, ...] = BACKENDS
     servers: tuple[Annotated[int, Meta(ge=checks.MIN_PARTICIPANTS, le=HOSTS_MAX)], ...] = (5, 3)
     """Sizes of the ensemble; on hosts, those that an ensemble of hosts is large enough for."""
     mixes: tuple[str, ...] = ()
@@ -204,8 +204,8 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     seed: Seed = 0
     """The first; every run takes the next."""
     length: str = "8h"
-    hosts: OnHosts = OnHosts()
-    simulator: InSimulator = InSimulator()
+    hosts: HostsSection = HostsSection()
+    simulator: SimulatorSection = SimulatorSection()
     mixes: dict[str, tuple[str, ...]] = msgspec.field(
         default_factory=lambda: {
             "all": (),
@@ -215,7 +215,7 @@ class CampaignPlan(msgspec.Struct, frozen=True):
         }
     )
     """Kinds of fault by the name of the mix; an empty list is every kind that the hosts can do."""
-    settings: tuple[Setting, ...] = (Setting(),)
+    settings: tuple[Target, ...] = (Target(),)
     time: TimePlan = TimePlan()
     lease_s: Annotated[float, Meta(ge=1, le=DAY_S)] = 30.0
     triggers: Annotated[float, Meta(ge=0, le=1)] = 0.0
@@ -237,14 +237,17 @@ class CampaignPlan(msgspec.Struct, frozen=True):
     def to_toml(self) -> str:
         return document.dumps(self)
 
-    def setting(self, name: str) -> Setting:
+    def setting(self, name: str) -> Target:
         return next(setting for setting in self.settings if setting.name == name)
 
     def kinds(self) -> list[str]:
         """Every kind of fault that a run without a planted bug may draw."""
         honest = [setting for setting in self.settings if not setting.ensemble.bug]
         named = {
-            k for setting in honest for mix in mixes_of(self, setting) for k in (self.mixes[mix] or default_kinds())
+            k
+            for setting in honest
+            for mix in fault_sets_of(self, setting)
+            for k in (self.mixes[mix] or default_kinds())
         }
         return [kind for kind in KINDS if kind in named]
 
@@ -315,7 +318,7 @@ def with_consent(plan: CampaignPlan) -> CampaignPlan:
     return msgspec.structs.replace(plan, hosts=msgspec.structs.replace(plan.hosts, allowed=allowed))
 
 
-def limited(plan: CampaignPlan, max_down: int | None, never: tuple[str, ...]) -> CampaignPlan:
+def with_limits(plan: CampaignPlan, max_down: int | None, never: tuple[str, ...]) -> CampaignPlan:
     """The plan with these limits on top of its own, for its runs on hosts.  Raises UsageError."""
     both = Limits(plan.hosts.max_down, plan.hosts.never).combined(Limits(max_down, never))
     hosts = msgspec.structs.replace(plan.hosts, max_down=both.max_down, never=both.never)
@@ -336,16 +339,16 @@ def run_lengths_s(plan: CampaignPlan) -> dict[str, float]:
     return {name: time_limit_s(run, system_of(run)) for name, run in runs.items() if run is not None}
 
 
-def _any_run(plan: CampaignPlan, setting: Setting) -> Plan | None:
+def _any_run(plan: CampaignPlan, setting: Target) -> Plan | None:
     """One of a setting's runs on hosts; None if it has none."""
     for ensemble in plan.hosts.ensembles:
-        if fits(plan, setting, ensemble):
+        if runs_on(plan, setting, ensemble):
             hosts = hosts_of(plan, ensemble, min(setting.servers))
-            return run_plan(plan, hosts, setting, mixes_of(plan, setting)[0], 0, plan.name)
+            return run_plan(plan, hosts, setting, fault_sets_of(plan, setting)[0], 0, plan.name)
     return None
 
 
-def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, seed: int, name: str) -> Plan:
+def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Target, mix: str, seed: int, name: str) -> Plan:
     """The plan of one run on hosts."""
     return Plan(
         name=name,
@@ -367,13 +370,13 @@ def run_plan(plan: CampaignPlan, hosts: HostsPlan, setting: Setting, mix: str, s
     )
 
 
-def simulated(plan: CampaignPlan, setting: Setting, servers: int) -> SimulatorSettings:
+def simulator_settings(plan: CampaignPlan, setting: Target, servers: int) -> SimulatorSettings:
     """The settings of a simulated run."""
-    run = run_plan(plan, HostsPlan(simulated=servers), setting, mixes_of(plan, setting)[0], 0, plan.name)
+    run = run_plan(plan, HostsPlan(simulated=servers), setting, fault_sets_of(plan, setting)[0], 0, plan.name)
     return msgspec.structs.replace(settings_from_plan(run), duration_s=plan.simulator.limit_s)
 
 
-def mixes_of(plan: CampaignPlan, setting: Setting) -> tuple[str, ...]:
+def fault_sets_of(plan: CampaignPlan, setting: Target) -> tuple[str, ...]:
     return setting.mixes or tuple(plan.mixes)
 
 
@@ -381,7 +384,7 @@ def mixes_of(plan: CampaignPlan, setting: Setting) -> tuple[str, ...]:
 
 
 def _problems(plan: CampaignPlan, *, of_runs: bool = True) -> list[Problem]:
-    each = sum(max(1, len(setting.servers)) * max(1, len(mixes_of(plan, setting))) for setting in plan.settings)
+    each = sum(max(1, len(setting.servers)) * max(1, len(fault_sets_of(plan, setting))) for setting in plan.settings)
     combinations = max(1, len(plan.hosts.ensembles)) * max(1, each)
     if combinations > COMBINATIONS_MAX:
         return [
@@ -437,7 +440,7 @@ def _wrong_words(plan: CampaignPlan) -> list[Problem]:
     return problems
 
 
-def _wrong_setting(plan: CampaignPlan, setting: Setting, number: int) -> list[Problem]:
+def _wrong_setting(plan: CampaignPlan, setting: Target, number: int) -> list[Problem]:
     here = f"settings {number}"
     problems = toml.out_of_range(setting, here)
     if not _NAME.fullmatch(setting.name):
@@ -448,7 +451,11 @@ def _wrong_setting(plan: CampaignPlan, setting: Setting, number: int) -> list[Pr
         problems.append(Problem(here, "expect", f"{VALID!r} or {VIOLATION!r}, not {setting.expect!r}"))
     return [
         *problems,
-        *(Problem(here, "on", f"there is no {w!r}{did_you_mean(w, WORLDS)}") for w in setting.on if w not in WORLDS),
+        *(
+            Problem(here, "on", f"there is no {w!r}{did_you_mean(w, BACKENDS)}")
+            for w in setting.on
+            if w not in BACKENDS
+        ),
         *(
             Problem(here, "mixes", f"there is no {m!r}{did_you_mean(m, plan.mixes)}")
             for m in setting.mixes
@@ -471,7 +478,7 @@ def _wrong_places(plan: CampaignPlan) -> list[Problem]:
                 Problem("hosts", "ensembles", f"{name} is in two of them") for name in spec.names if name in seen
             ]
             seen += spec.names
-        if not any(fits(plan, setting, ensemble) for setting in plan.settings):
+        if not any(runs_on(plan, setting, ensemble) for setting in plan.settings):
             problems.append(
                 Problem("hosts", "ensembles", f"{ensemble!r} is too small for every setting that is for hosts")
             )
@@ -486,12 +493,12 @@ def _wrong_places(plan: CampaignPlan) -> list[Problem]:
     return problems
 
 
-def fits(plan: CampaignPlan, setting: Setting, ensemble: str) -> bool:
+def runs_on(plan: CampaignPlan, setting: Target, ensemble: str) -> bool:
     """Whether runs of this setting take place on this ensemble of hosts."""
     return HOSTS in setting.on and any(servers <= capacity(plan, ensemble) for servers in setting.servers)
 
 
-def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[Problem]:
+def _wrong_runs(plan: CampaignPlan, setting: Target, number: int) -> list[Problem]:
     """What is wrong with the plans of a setting's runs, as far as its mixes and places can be understood."""
     problems, places = [], []
     for ensemble in plan.hosts.ensembles:
@@ -504,7 +511,7 @@ def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[Probl
             problems.append(
                 Problem(f"settings {number}", "on", f"{setting.system_name} is not simulated; give on = ['hosts']")
             )
-    named = {mix: plan.mixes[mix] for mix in mixes_of(plan, setting) if mix in plan.mixes}
+    named = {mix: plan.mixes[mix] for mix in fault_sets_of(plan, setting) if mix in plan.mixes}
     known = {mix: kinds for mix, kinds in named.items() if all(kind in KINDS for kind in kinds)} or {"": ()}
     of_mixes = msgspec.structs.replace(plan, mixes=known)
     for hosts in places or [HostsPlan(simulated=servers) for servers in setting.servers]:
@@ -514,7 +521,7 @@ def _wrong_runs(plan: CampaignPlan, setting: Setting, number: int) -> list[Probl
     return problems
 
 
-def _too_short(plan: CampaignPlan, setting: Setting) -> list[Problem]:
+def _too_short(plan: CampaignPlan, setting: Target) -> list[Problem]:
     """A storm and two acts that could prove something need their time: the bound of `convergence` says how much."""
     problems = []
     if (run := _any_run(plan, setting)) is not None:
@@ -524,7 +531,7 @@ def _too_short(plan: CampaignPlan, setting: Setting) -> list[Problem]:
             problems.append(Problem("time", f"limit_s, for setting {setting.name}", error.message))
     if SIMULATOR in setting.on and plan.simulator.processes:
         servers = min(setting.servers)
-        settings = simulated(plan, setting, servers)
+        settings = simulator_settings(plan, setting, servers)
         try:
             draw_schedule(0, servers, settings, SimulationParameters(), run_value(0, servers, "", settings))
         except (ScheduleError, msgspec.ValidationError, ValueError) as error:

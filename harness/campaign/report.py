@@ -1,6 +1,6 @@
 """The morning report: `report.html`, `summary.json` and `junit.xml` in the campaign's folder.
 
-They are made from the journal and from what the runs left (`harness.campaign.figures`), each time whole, and put in
+They are made from the journal and from what the runs left (`harness.campaign.metrics`), each time whole, and put in
 their place whole: whoever looks early sees the campaign as far as it is.
 """
 
@@ -16,12 +16,12 @@ from typing import Any
 import msgspec
 
 from onethrone.checker.catalog import CODES
-from onethrone.harness.campaign import coverage, figures, junit
-from onethrone.harness.campaign.coverage import Coverage, Lengths
-from onethrone.harness.campaign.figures import Night
-from onethrone.harness.campaign.plan import HOSTS, PLAN, SIMULATOR, WORLDS, CampaignPlan, simulated
+from onethrone.harness.campaign import coverage, junit, metrics
+from onethrone.harness.campaign.coverage import Coverage, Histogram
+from onethrone.harness.campaign.metrics import CampaignMetrics
+from onethrone.harness.campaign.plan import BACKENDS, HOSTS, PLAN, SIMULATOR, CampaignPlan, simulator_settings
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.campaign.tally import Counted, Group
+from onethrone.harness.campaign.totals import FailureGroup, RunCounts
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command
@@ -42,7 +42,7 @@ LOW_MS, HIGH_MS = 10.0, 100_000.0
 def write(campaign: Path) -> None:
     """Raises UsageError when the campaign's folder cannot be read, OSError when there is no room."""
     plan = read_plan(campaign / PLAN)
-    found = figures.read(campaign)
+    found = metrics.read(campaign)
     view = build(campaign, plan, found)
     files.write_atomically(campaign / "report.html", render(view).encode("utf-8", errors="replace"))
     files.write_atomically(
@@ -54,17 +54,17 @@ def write(campaign: Path) -> None:
 # ---- the view --------------------------------------------------------------------------------------------------------
 
 
-def build(campaign: Path, plan: CampaignPlan, found: Night) -> dict[str, Any]:
+def build(campaign: Path, plan: CampaignPlan, found: CampaignMetrics) -> dict[str, Any]:
     """What the page shows, and the summary says."""
     tally, total = found.tally, found.sum
     verdict = decide(plan, tally)
     both = Coverage()
-    for world in WORLDS:
+    for world in BACKENDS:
         both.add(total.coverage[world])
     kinds = plan.kinds()
-    never = coverage.never(both, kinds) | {"marks": coverage_points.unreached(total.marks) if total.marks else []}
+    never = coverage.unreached(both, kinds) | {"marks": coverage_points.unreached(total.marks) if total.marks else []}
     hosts = _of_world(tally.by, HOSTS)
-    simulated = _of_world(tally.by, SIMULATOR)
+    simulator_settings = _of_world(tally.by, SIMULATOR)
     return {
         "name": plan.name,
         "campaign": str(campaign),
@@ -88,7 +88,7 @@ def build(campaign: Path, plan: CampaignPlan, found: Night) -> dict[str, Any]:
         "sessions": tally.sessions,
         "kept_mb": tally.total.bytes / 1e6,
         "rss_mb": tally.rss_mb,
-        "runs": {HOSTS: _counted(hosts), SIMULATOR: _counted(simulated)},
+        "runs": {HOSTS: _counted(hosts), SIMULATOR: _counted(simulator_settings)},
         "harness_failed": verdict.harness_failed,
         "faults": both.verified(),
         "epochs": both.epochs,
@@ -135,7 +135,7 @@ def build(campaign: Path, plan: CampaignPlan, found: Night) -> dict[str, Any]:
         "elections": _elections(total.coverage),
         "slowest": [
             _named(stretch) | {"world": world, "again": _again(campaign, plan, stretch)}
-            for world in WORLDS
+            for world in BACKENDS
             for stretch in total.coverage[world].slowest[:SLOWEST]
         ],
     }
@@ -153,7 +153,7 @@ def summary(view: dict[str, Any]) -> dict[str, Any]:
             world: {name: found[name] for name in ("count", "median_ms", "p95_ms")} if found else None
             for world, found in view["elections"]["all"].items()
         },
-        "elections": [{name: row[name] for name in ("after", *WORLDS)} for row in view["elections"]["rows"]],
+        "elections": [{name: row[name] for name in ("after", *BACKENDS)} for row in view["elections"]["rows"]],
         "faults_by_kind": view["coverage"]["faults"]["table"],
         "victims": view["coverage"]["victims"]["table"],
         "partitions": view["coverage"]["partitions"],
@@ -162,7 +162,7 @@ def summary(view: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _group(group: Group, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[str, Any]:
+def _group(group: FailureGroup, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[str, Any]:
     failure = group.failure
     untold = {"words": "", "story": "", "folder": "", "test": ""}
     said = {kind: untold | told for kind, told in group.said.items()}
@@ -191,20 +191,20 @@ def _group(group: Group, plan: CampaignPlan, verdict: CampaignVerdict) -> dict[s
     }
 
 
-def _counted(counted: Counted) -> dict[str, Any]:
+def _counted(counted: RunCounts) -> dict[str, Any]:
     names = ("runs", "valid", "invalid", "unknown", "cut", "harness")
     return {name: getattr(counted, name) for name in names} | {"seconds": round(counted.seconds, 1)}
 
 
-def _of_world(by: dict[tuple[str, str, str], Counted], world: str) -> Counted:
-    total = Counted()
+def _of_world(by: dict[tuple[str, str, str], RunCounts], world: str) -> RunCounts:
+    total = RunCounts()
     for key, counted in by.items():
         if key[0] == world:
             total.add(counted)
     return total
 
 
-def _row(row: figures.FigureRow) -> dict[str, Any]:
+def _row(row: metrics.HostRunRow) -> dict[str, Any]:
     fields: dict[str, Any] = msgspec.to_builtins(row)
     return fields | {
         "at": _time(row.at),
@@ -213,16 +213,16 @@ def _row(row: figures.FigureRow) -> dict[str, Any]:
     }
 
 
-def _told(told: figures.Told) -> dict[str, Any]:
+def _told(told: metrics.RunProblem) -> dict[str, Any]:
     fields: dict[str, Any] = msgspec.to_builtins(told)
     return fields | {"at": _time(told.at), "why": visible(told.why.strip())}
 
 
-def _named(stretch: coverage.CoverageStretch) -> dict[str, Any]:
+def _named(stretch: coverage.SlowElection) -> dict[str, Any]:
     return {"ms": stretch.ms, "after": stretch.after, "at_s": stretch.at_s, "run": stretch.run}
 
 
-def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.CoverageStretch) -> str:
+def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.SlowElection) -> str:
     """The command that repeats a simulated run; what the command needs of it is put into a folder of the campaign."""
     if stretch.mix not in plan.mixes or all(setting.name != stretch.setting for setting in plan.settings):
         return ""
@@ -235,7 +235,7 @@ def _again(campaign: Path, plan: CampaignPlan, stretch: coverage.CoverageStretch
         return ""
     if not (folder / INPUTS).exists():
         parameters = draw_parameters(stretch.seed, plan.mixes[stretch.mix])
-        settings = simulated(plan, plan.setting(stretch.setting), stretch.servers)
+        settings = simulator_settings(plan, plan.setting(stretch.setting), stretch.servers)
         schedule, settings = schedule_for_seed(stretch.seed, stretch.servers, settings, parameters)
         folder.mkdir(parents=True, exist_ok=True)
         files.write_atomically(folder / "schedule.json", schedule.to_json().encode())
@@ -252,7 +252,7 @@ def _time(at: float) -> str:
     return datetime.fromtimestamp(at, UTC).strftime("%H:%M:%S")
 
 
-def _over_time(found: Night) -> dict[str, Any]:
+def _over_time(found: CampaignMetrics) -> dict[str, Any]:
     """Bars: for each world, how many runs ended how, by time."""
     moments = found.moments
     if not moments:
@@ -285,28 +285,28 @@ def _stack(bucket: dict[str, int], highest: int) -> list[tuple[str, float, float
     return parts
 
 
-def _coverage(total: figures.Sum, kinds: list[str]) -> dict[str, Any]:
+def _coverage(total: metrics.Aggregate, kinds: list[str]) -> dict[str, Any]:
     faults, victims, _ = coverage.reachable(kinds)
     return {
         "faults": _matrix(faults, total, "faults"),
         "victims": _matrix(victims, total, "victims"),
         "partitions": {
             shape: {
-                side: {world: total.coverage[world].partitions.get(shape, {}).get(side, 0) for world in WORLDS}
-                for side in sorted({s for w in WORLDS for s in total.coverage[w].partitions.get(shape, {})})
+                side: {world: total.coverage[world].partitions.get(shape, {}).get(side, 0) for world in BACKENDS}
+                for side in sorted({s for w in BACKENDS for s in total.coverage[w].partitions.get(shape, {})})
             }
-            for shape in sorted({shape for world in WORLDS for shape in total.coverage[world].partitions})
+            for shape in sorted({shape for world in BACKENDS for shape in total.coverage[world].partitions})
         },
         "refused": {
-            kind: {world: total.coverage[world].refused.get(kind, 0) for world in WORLDS}
-            for kind in sorted({kind for world in WORLDS for kind in total.coverage[world].refused})
+            kind: {world: total.coverage[world].refused.get(kind, 0) for world in BACKENDS}
+            for kind in sorted({kind for world in BACKENDS for kind in total.coverage[world].refused})
         },
     }
 
 
-def _matrix(expected: coverage.Table, total: figures.Sum, name: str) -> dict[str, Any]:
+def _matrix(expected: coverage.Table, total: metrics.Aggregate, name: str) -> dict[str, Any]:
     """A table: kinds of fault by words or states; a cell is None where nothing was to be expected and nothing came."""
-    tables = {world: getattr(total.coverage[world], name) for world in WORLDS}
+    tables = {world: getattr(total.coverage[world], name) for world in BACKENDS}
     columns: dict[str, None] = {column: None for row in expected.values() for column in row}
     for table in tables.values():
         for counts in table.values():
@@ -316,7 +316,7 @@ def _matrix(expected: coverage.Table, total: figures.Sum, name: str) -> dict[str
     for row in rows:
         cells[row] = {}
         for column in columns:
-            counts = {world: tables[world].get(row, {}).get(column, 0) for world in WORLDS}
+            counts = {world: tables[world].get(row, {}).get(column, 0) for world in BACKENDS}
             both = sum(counts.values())
             known = column in expected.get(row, {})
             shade = 0 if not both else min(5, 1 + int(math.log10(both) * 1.25))
@@ -326,30 +326,31 @@ def _matrix(expected: coverage.Table, total: figures.Sum, name: str) -> dict[str
 
 
 def _elections(found: dict[str, Coverage]) -> dict[str, Any]:
-    names = sorted({after for world in WORLDS for after in found[world].elections}, key=_after)
+    names = sorted({after for world in BACKENDS for after in found[world].elections}, key=_after)
     rows = [
-        {"after": after, **{world: _lengths(found[world].elections.get(after)) for world in WORLDS}} for after in names
+        {"after": after, **{world: _lengths(found[world].elections.get(after)) for world in BACKENDS}}
+        for after in names
     ]
-    every = {world: Lengths() for world in WORLDS}
-    for world in WORLDS:
+    every = {world: Histogram() for world in BACKENDS}
+    for world in BACKENDS:
         for after, lengths in found[world].elections.items():
             if after != "start":
                 every[world].add(lengths)
-    return {"rows": rows, "all": {world: _lengths(every[world]) for world in WORLDS}}
+    return {"rows": rows, "all": {world: _lengths(every[world]) for world in BACKENDS}}
 
 
 def _after(name: str) -> tuple[bool, bool, str]:
     return name.endswith(" over"), name == "start", name
 
 
-def _lengths(lengths: Lengths | None) -> dict[str, Any] | None:
+def _lengths(lengths: Histogram | None) -> dict[str, Any] | None:
     if lengths is None or not lengths.count:
         return None
     highest = max(lengths.bins.values())
     scale = math.log10(HIGH_MS / LOW_MS)
     bars = []
     for place, count in sorted(lengths.bins.items()):
-        x = (place / coverage.BINS_A_DECADE - math.log10(LOW_MS)) / scale
+        x = (place / coverage.BINS_PER_DECADE - math.log10(LOW_MS)) / scale
         if 0 <= x < 1:
             bars.append((round(100 * x, 2), round(max(1.5, 18 * count / highest), 2)))
     return {
@@ -358,7 +359,7 @@ def _lengths(lengths: Lengths | None) -> dict[str, Any] | None:
         "p95_ms": round(lengths.quantile(0.95), 1),
         "max_ms": round(lengths.max_ms, 1),
         "bars": bars,
-        "bar_width": round(100 / (coverage.BINS_A_DECADE * scale), 2),
+        "bar_width": round(100 / (coverage.BINS_PER_DECADE * scale), 2),
     }
 
 

@@ -11,33 +11,33 @@ from __future__ import annotations
 import random
 from typing import NamedTuple
 
-from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, capacity, mixes_of
+from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, capacity, fault_sets_of
 
 
-class Turn(NamedTuple):
+class Combination(NamedTuple):
     setting: str
     servers: int
     mix: str
 
 
-def deal(plan: CampaignPlan, place: str, number: int) -> Turn:
+def nth_combination(plan: CampaignPlan, place: str, number: int) -> Combination:
     """The card with that number (from 0) at an ensemble of hosts, or at `SIMULATOR`."""
-    cards = deck(plan, place)
+    cards = combinations(plan, place)
     rounds, index = divmod(number, len(cards))
     order = list(cards)
     random.Random(f"deck {plan.seed} {place} {rounds}").shuffle(order)
     return order[index]
 
 
-def deck(plan: CampaignPlan, place: str) -> tuple[Turn, ...]:
+def combinations(plan: CampaignPlan, place: str) -> tuple[Combination, ...]:
     """All cards of a place, in the plan's order."""
     world, largest = (SIMULATOR, 1 << 30) if place == SIMULATOR else (HOSTS, capacity(plan, place))
     return tuple(
-        Turn(setting.name, servers, mix)
+        Combination(setting.name, servers, mix)
         for setting in plan.settings
         if world in setting.on
         for servers in setting.servers
         if servers <= largest
-        for mix in mixes_of(plan, setting)
+        for mix in fault_sets_of(plan, setting)
         for _ in range(setting.share)
     )

@@ -26,7 +26,7 @@ from onethrone.checker.catalog import rank
 from onethrone.checker.results import Valid
 from onethrone.checker.summary import Summary, append_sentences
 from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, VIOLATION, CampaignPlan
-from onethrone.harness.campaign.tally import DONE, Flown, Group, Tally, number
+from onethrone.harness.campaign.totals import TIME_UP, CanaryStats, FailureGroup, Totals, quantity
 from onethrone.harness.common import exit_codes
 
 _COUNTED = "the plan counts these as failures."
@@ -44,7 +44,7 @@ class CampaignVerdict:
     """Worlds in which the canary should have been found, and was not."""
     harness_failed: int
     """Runs that failed in the harness, the canary's among them."""
-    groups: tuple[Group, ...]
+    groups: tuple[FailureGroup, ...]
     """Distinct failures: those that nobody expected first, then broken safety, then the frequent ones."""
     expected: frozenset[str]
     """Settings that expect a violation."""
@@ -65,7 +65,7 @@ class CampaignVerdict:
         return exit_codes.of(self.valid)
 
 
-def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:
+def decide(plan: CampaignPlan, tally: Totals) -> CampaignVerdict:
     """The verdict on what the journal tells so far."""
     expected = frozenset(setting.name for setting in plan.settings if setting.expect == VIOLATION)
     broken = sum(counted.invalid for (_, setting, _), counted in tally.by.items() if setting not in expected)
@@ -86,13 +86,13 @@ def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:
     )
     errors = _complaints(complained, failing=bool(failing)) if complained else ""
     if failing and not broken:
-        words = _two_parts(f"Invalid: servers themselves reported errors in {number(complained, 'run')}", _COUNTED)
+        words = _two_parts(f"Invalid: servers themselves reported errors in {quantity(complained, 'run')}", _COUNTED)
     else:
         words = append_sentences(_summary(tally, valid, broken, doubts, groups, expected), errors)
     words = append_sentences(
         words,
         tally.total.longest.sentence,
-        f"Repeated because of the hosts: {number(repeated, 'run')}." if repeated else "",
+        f"Repeated because of the hosts: {quantity(repeated, 'run')}." if repeated else "",
     )
     return CampaignVerdict(
         valid,
@@ -106,13 +106,13 @@ def decide(plan: CampaignPlan, tally: Tally) -> CampaignVerdict:
     )
 
 
-def places_of(plan: CampaignPlan) -> dict[str, str]:
+def workers_of(plan: CampaignPlan) -> dict[str, str]:
     """Every place that the plan names, and its name for people."""
     places = {ensemble: f"the ensemble {ensemble}" for ensemble in plan.hosts.ensembles}
     return places | ({SIMULATOR: "the simulator"} if plan.simulator.processes else {})
 
 
-def _blind(plan: CampaignPlan, tally: Tally) -> tuple[str, ...]:
+def _blind(plan: CampaignPlan, tally: Totals) -> tuple[str, ...]:
     used = {HOSTS: bool(plan.hosts.ensembles), SIMULATOR: bool(plan.simulator.processes)}
     ours = {
         world
@@ -122,22 +122,22 @@ def _blind(plan: CampaignPlan, tally: Tally) -> tuple[str, ...]:
     return tuple(
         world
         for world in used
-        if used[world] and world in ours and plan.canary.bug and not tally.canary.get(world, Flown()).found
+        if used[world] and world in ours and plan.canary.bug and not tally.canary.get(world, CanaryStats()).found
     )
 
 
-def _doubts(plan: CampaignPlan, tally: Tally, expected: frozenset[str], blind: tuple[str, ...]) -> list[str]:
+def _doubts(plan: CampaignPlan, tally: Totals, expected: frozenset[str], blind: tuple[str, ...]) -> list[str]:
     total, doubts = tally.total, []
     if not total.runs:
         doubts.append("nothing was run")
-    for place, name in places_of(plan).items():
+    for place, name in workers_of(plan).items():
         at = tally.places.get(place)
         if at is None or not at.judged:
-            failed = f": {number(at.harness, 'try', 'tries')} failed in the harness" if at and at.harness else ""
+            failed = f": {quantity(at.harness, 'try', 'tries')} failed in the harness" if at and at.harness else ""
             doubts.append(f"{name} gave no run{failed}")
     if total.unknown:
         harness = f", {total.harness} of them because the harness failed" if total.harness else ""
-        doubts.append(f"{number(total.unknown, 'run is', 'runs are')} unknown{harness}")
+        doubts.append(f"{quantity(total.unknown, 'run is', 'runs are')} unknown{harness}")
     doubts += _of_canary(plan, tally, blind)
     for setting in plan.settings:
         of_it = [counted for key, counted in tally.by.items() if key[1] == setting.name]
@@ -146,48 +146,53 @@ def _doubts(plan: CampaignPlan, tally: Tally, expected: frozenset[str], blind: t
             continue
         bug = tally.planted.get(setting.name)
         if bug and runs:
-            doubts.append(f"bug {bug!r}, planted by setting {setting.name!r}, was not found in {number(runs, 'run')}")
+            doubts.append(f"bug {bug!r}, planted by setting {setting.name!r}, was not found in {quantity(runs, 'run')}")
         elif setting.name in expected:
-            doubts.append(f"setting {setting.name!r} expects a violation, and {number(runs, 'run')} showed none")
+            doubts.append(f"setting {setting.name!r} expects a violation, and {quantity(runs, 'run')} showed none")
         elif total.runs and not runs:
             doubts.append(f"setting {setting.name!r} gave no run")
-    if tally.over not in (None, "", DONE):
+    if tally.over not in (None, "", TIME_UP):
         doubts.append(f"it ended before its time: {tally.over}")
-    if tally.over == DONE and (left := sum(o.begun and o.job.kind == "simulate" for o in tally.open.values())):
-        doubts.append(f"{number(left, 'batch was', 'batches were')} begun and not counted")
+    if tally.over == TIME_UP and (left := sum(o.begun and o.job.kind == "simulate" for o in tally.open.values())):
+        doubts.append(f"{quantity(left, 'batch was', 'batches were')} begun and not counted")
     return doubts
 
 
-def _of_canary(plan: CampaignPlan, tally: Tally, blind: tuple[str, ...]) -> Iterator[str]:
+def _of_canary(plan: CampaignPlan, tally: Totals, blind: tuple[str, ...]) -> Iterator[str]:
     for world, where in ((HOSTS, "on hosts"), (SIMULATOR, "in the simulator")):
-        flown = tally.canary.get(world, Flown())
+        flown = tally.canary.get(world, CanaryStats())
         if world in blind:
-            runs = number(flown.runs, "run")
+            runs = quantity(flown.runs, "run")
             yield f"the harness is blind {where}: the canary {plan.canary.bug} was not found in {runs}"
         elif flown.failing:  # a canary that is due is tried again and again, so no other run shows that hosts died
-            yield f"the harness failed {where} in {number(flown.failing, 'run')} of the canary since it was last found"
+            yield f"the harness failed {where} in {quantity(flown.failing, 'run')} of the canary since it was last found"
 
 
 def _summary(
-    tally: Tally, valid: Valid, broken: int, doubts: tuple[str, ...], groups: list[Group], expected: frozenset[str]
+    tally: Totals,
+    valid: Valid,
+    broken: int,
+    doubts: tuple[str, ...],
+    groups: list[FailureGroup],
+    expected: frozenset[str],
 ) -> Summary:
     total = tally.total
     hosts = sum(counted.runs for key, counted in tally.by.items() if key[0] == HOSTS)
-    seen = f"{number(total.runs, 'run')} ({number(hosts, 'on hosts', 'on hosts')})"
+    seen = f"{quantity(total.runs, 'run')} ({quantity(hosts, 'on hosts', 'on hosts')})"
     if valid is False:
         unexpected = [group for group in groups if group.setting not in expected]
         real = sum(1 for group in unexpected if not group.failure.signature.bug)
         planted = len(unexpected) - real
         if not real:
-            kinds = f"only what was planted failed, in {number(planted, 'distinct way')}"
+            kinds = f"only what was planted failed, in {quantity(planted, 'distinct way')}"
         else:
-            kinds = number(real, "distinct failure") + (f", and {planted} of planted bugs" if planted else "")
-        return _two_parts(f"Invalid: {kinds}", f"{number(broken, 'of', 'of')} {seen} broke a promise.")
+            kinds = quantity(real, "distinct failure") + (f", and {planted} of planted bugs" if planted else "")
+        return _two_parts(f"Invalid: {kinds}", f"{quantity(broken, 'of', 'of')} {seen} broke a promise.")
     if valid == "unknown":
-        more = f" (and {number(len(doubts) - 1, 'more reason')})" if len(doubts) > 1 else ""
+        more = f" (and {quantity(len(doubts) - 1, 'more reason')})" if len(doubts) > 1 else ""
         return _two_parts(f"Unknown: {doubts[0]}{more}", f"{seen}.")
     found = sum(counted.invalid for (_, setting, _), counted in tally.by.items() if setting in expected)
-    wanted = f", but for {number(found, 'run')} that had to break one and did" if expected else ""
+    wanted = f", but for {quantity(found, 'run')} that had to break one and did" if expected else ""
     sentence = f"Valid: every promise held in {seen}{wanted}."
     return Summary(sentence, sentence, "")
 
@@ -198,5 +203,5 @@ def _two_parts(headline: str, details: str) -> Summary:
 
 def _complaints(runs: int, *, failing: bool) -> str:
     """What servers themselves reported, as a sentence that follows the verdict."""
-    what = f"themselves reported errors in {number(runs, 'run')}"
+    what = f"themselves reported errors in {quantity(runs, 'run')}"
     return f"Besides, servers {what}; {_COUNTED}" if failing else f"Servers {what}."

@@ -20,7 +20,7 @@ import msgspec
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.plan import FIRST_FAILURE, PLAN, CampaignPlan
 from onethrone.harness.campaign.plan import read as read_plan
-from onethrone.harness.campaign.tally import add_up
+from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.campaign.verdict import decide
 
 PAUSES_S = (1.0, 5.0)
@@ -62,7 +62,7 @@ def send(campaign: Path, event: str) -> int:
 
 def body(campaign: Path, event: str) -> dict[str, Any]:
     """What is sent.  Raises UsageError."""
-    plan, tally = read_plan(campaign / PLAN), add_up(campaign)
+    plan, tally = read_plan(campaign / PLAN), read_totals(campaign)
     verdict = decide(plan, tally)
     failures = [
         {

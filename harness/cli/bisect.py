@@ -95,7 +95,7 @@ def bisect(
       onethrone bisect --resume             after a kill, a reboot, or Ctrl-C
     """
     from onethrone.harness.experiments.bisect import bisection
-    from onethrone.harness.experiments.bisect.trials import PLAN, Trials
+    from onethrone.harness.experiments.bisect.runner import PLAN, BisectRunner
 
     def say(text: str) -> None:
         if not quiet:
@@ -128,7 +128,7 @@ def bisect(
         found.asked = runs or RUNS
         plan = _limited(plan, max_down, never)
         made = _begun(plan, found, results)
-    trials = Trials(made.path, plan, found, say)
+    trials = BisectRunner(made.path, plan, found, say)
     say(f"this bisection is kept in {made.path}")
     try:
         with made.in_progress(has_verdict=False):
@@ -155,9 +155,9 @@ def _asked(
     trusted: bool,
 ) -> tuple[Plan, Bisection]:
     """The plan of every run, and what is to be found out.  Raises UsageError."""
-    from onethrone.harness.experiments.bisect.bisection import Bisection, TriedRelease
-    from onethrone.harness.experiments.bisect.installer import PLACEHOLDER, Installer
-    from onethrone.harness.experiments.bisect.trials import of_release
+    from onethrone.harness.experiments.bisect.bisection import Bisection, Release
+    from onethrone.harness.experiments.bisect.runner import of_release
+    from onethrone.harness.experiments.bisect.versions import PLACEHOLDER, Installer
     from onethrone.harness.runs.scheduling import load_schedule
     from onethrone.harness.simulator.source_run import broken_promises
 
@@ -188,7 +188,7 @@ def _asked(
         promise=promise,
         hosts=host_spec(plan.hosts).text,
         asked=RUNS,
-        releases=[TriedRelease(name) for name in names],
+        releases=[Release(name) for name in names],
         failed=getattr(settings, "version", "") if promise in broken and not install else "",
         installer=Installer(install, str(Path.cwd())) if install else None,
     )
@@ -205,7 +205,7 @@ def _limited(plan: Plan, max_down: int | None, never: tuple[str, ...]) -> Plan:
 
 def _save_plan(plan: Plan, found: Bisection, folder: Path, *, sealed: bool = True) -> None:
     """Raises OSError."""
-    from onethrone.harness.experiments.bisect.trials import PLAN, SCHEDULE
+    from onethrone.harness.experiments.bisect.runner import PLAN, SCHEDULE
 
     nemesis = msgspec.structs.replace(plan.nemesis, schedule=SCHEDULE)
     trust.write(folder / PLAN, plan.replace(nemesis=nemesis).to_toml(), _brought(found), sealed=sealed)
@@ -213,13 +213,13 @@ def _save_plan(plan: Plan, found: Bisection, folder: Path, *, sealed: bool = Tru
 
 def _versions(words: str, system: System, install: str | None) -> list[str]:
     """The versions to search, oldest first.  Raises UsageError."""
-    from onethrone.harness.experiments.bisect.versions import as_listed, chosen
+    from onethrone.harness.experiments.bisect.versions import parse_versions, select_releases
 
     try:
         if install:
-            return as_listed(words)
+            return parse_versions(words)
         if isinstance(system, Versioned):
-            return chosen(words, system.releases())
+            return select_releases(words, system.releases())
     except UsageError as error:
         raise UsageError(error.message, where="--versions") from None
     raise UsageError(f"{system.profile().name} has no releases on PyPI: give --install, or another --system")
@@ -238,7 +238,7 @@ def _brought(found: Bisection) -> list[trust.UnsafeValue]:
 
 def _begun(plan: Plan, found: Bisection, results: Path) -> folders.RunFolder:
     """A folder with the plan and the schedule."""
-    from onethrone.harness.experiments.bisect.trials import SCHEDULE
+    from onethrone.harness.experiments.bisect.runner import SCHEDULE
 
     made = folders.create(results.resolve(), NAME)
     try:

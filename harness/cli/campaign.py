@@ -18,8 +18,8 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import plan as plans
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.plan import PLAN
-from onethrone.harness.campaign.tally import add_up, number
 from onethrone.harness.campaign.template import TEMPLATE
+from onethrone.harness.campaign.totals import quantity, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of
 from onethrone.harness.cli.durations import Duration
@@ -71,18 +71,18 @@ def campaign(
         folder = _folder(path, results)
         plan = _resumed(folder, trusted, own_hosts, max_down, never)
         url_of(plan)
-        tally = add_up(folder)
+        tally = read_totals(folder)
         left_s = plan.length_s - tally.active_s if length is None else length
         del tally
     else:
-        plan = plans.limited(_planned(path, length, trusted), max_down, never)
+        plan = plans.with_limits(_planned(path, length, trusted), max_down, never)
         if own_hosts:
             plan = plans.with_consent(plan)
         url_of(plan)
         if plan.hosts.ensembles:
-            from onethrone.harness.campaign import places
+            from onethrone.harness.campaign import host_check
 
-            places.check(plan, _Lines(quiet).say)
+            host_check.check(plan, _Lines(quiet).say)
         left_s, folder = plan.length_s, _begin(plan, results)
     return _carry_out(folder, plan, max(0.0, left_s), resume, as_json, quiet)
 
@@ -94,7 +94,7 @@ def _resumed(
     from onethrone.harness.runs import consent
 
     path = folder / PLAN
-    plan = plans.limited(plans.load(path, trust.Trust(trusted), resumed=folder), max_down, never)
+    plan = plans.with_limits(plans.load(path, trust.Trust(trusted), resumed=folder), max_down, never)
     if own_hosts:
         plan = plans.with_consent(plan)
     elif plan.hosts.allowed != plans.read(path).hosts.allowed:  # it had consent, but not this user's
@@ -158,7 +158,7 @@ def _carry_out(
 
 def check_campaign(folder: Path, as_json: bool) -> int:
     """Print the verdict that a campaign's journal gives so far, and return its exit code.  Raises UsageError."""
-    verdict = decide(plans.read(folder / PLAN), add_up(folder))
+    verdict = decide(plans.read(folder / PLAN), read_totals(folder))
     return _print(verdict, _essentials(folder, verdict), as_json)
 
 
@@ -169,7 +169,7 @@ def _print(verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> i
         click.echo(result["summary"])
         for group in verdict.groups:
             planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
-            signature, runs = group.failure.signature, number(sum(group.runs.values()), "run")
+            signature, runs = group.failure.signature, quantity(sum(group.runs.values()), "run")
             click.echo(f"  {group.id}{planted}  {signature.name}, {runs}: {group.failure.message}")
         click.echo(result["report"])
     return verdict.exit_code
@@ -177,10 +177,10 @@ def _print(verdict: CampaignVerdict, result: dict[str, Any], as_json: bool) -> i
 
 def _check_again(plan: plans.CampaignPlan, say: Callable[[str], None]) -> None:
     """Warn of unusable places, even with --quiet.  To refuse would leave cut runs unjudged and other places idle."""
-    from onethrone.harness.campaign import places
+    from onethrone.harness.campaign import host_check
 
     try:
-        places.check(plan, say)
+        host_check.check(plan, say)
     except (UsageError, HarnessError, OSError) as error:
         click.echo(f"onethrone: {error}", err=True)
         click.echo("onethrone: the campaign goes on and retries these hosts; runs that fail make it unknown", err=True)

@@ -28,7 +28,7 @@ from onethrone.harness.systems.base import Ensemble, SupportsSingleGroup
 from onethrone.harness.systems.notation import EnsembleSpec
 
 if TYPE_CHECKING:
-    from onethrone.harness.experiments.failover.measuring import FailoverPlan
+    from onethrone.harness.experiments.failover.measurement import FailoverPlan
 
 NAME = "failover"
 """The folder of all measurements in the results."""
@@ -105,30 +105,39 @@ def failover(
       onethrone failover --resume             after a kill, a reboot, or Ctrl-C
     """
     from onethrone.harness.common.progress import Progress
-    from onethrone.harness.experiments.failover import figures, words
+    from onethrone.harness.experiments.failover import metrics, report
     from onethrone.harness.experiments.failover.baseline import Baseline
-    from onethrone.harness.experiments.failover.measuring import PAGE, Measurement, Target, check, plan_in
+    from onethrone.harness.experiments.failover.measurement import (
+        PAGE,
+        MeasuredSystem,
+        Measurement,
+        check,
+        load_failover_plan,
+    )
 
     before = None
     if baseline is not None:
         file = folders.resolve(baseline)  # `latest` leads to this measurement as soon as it begins
-        before = Baseline(figures.load(file, "--baseline"), str(file))
+        before = Baseline(metrics.load(file, "--baseline"), str(file))
     if resume:
         if given := [name for name in _OF_THE_BEGINNING if ctx.get_parameter_source(name) is _GIVEN]:
             raise UsageError(f"--resume goes on with the same {given[0]}: leave it out")
         place = _latest(folder, results)
-        plan = plan_in(place, rounds, Trust(trusted))
+        plan = load_failover_plan(place, rounds, Trust(trusted))
     elif folder is not None:
         raise UsageError(f"{folder}: a folder is given without --resume")
     else:
         on = on_hosts(HostsPlan(), provisioners.parse(hosts, ssh_config))
         on = msgspec.structs.replace(on, ssh=ssh or on.ssh)
         plan = _asked(system, faults.split(","), rounds or ROUNDS, Plan(hosts=on))
-    plan = plan._replace(targets=tuple(Target(name, made.limited(max_down, never)) for name, made in plan.targets))
+    plan = plan._replace(
+        targets=tuple(MeasuredSystem(name, made.limited(max_down, never)) for name, made in plan.targets)
+    )
     check(plan, before)
     plan = plan._replace(
         targets=tuple(
-            Target(name, made.replace(hosts=consent.with_consent(made.hosts, own_hosts))) for name, made in plan.targets
+            MeasuredSystem(name, made.replace(hosts=consent.with_consent(made.hosts, own_hosts)))
+            for name, made in plan.targets
         )
     )
     made = folders.reopen(place) if resume else folders.create(results.resolve(), NAME)
@@ -141,22 +150,22 @@ def failover(
         progress.log(f"go on with: onethrone failover --resume {shlex.quote(str(made.path))}")
         raise
     if as_json:
-        click.echo(json.dumps(json.loads((made.path / figures.FILE).read_bytes()) | {"folder": str(made.path)}))
+        click.echo(json.dumps(json.loads((made.path / metrics.FILE).read_bytes()) | {"folder": str(made.path)}))
     else:
-        click.echo(f"{words.table(found)}\n\n{made.path / PAGE}")
+        click.echo(f"{report.table(found)}\n\n{made.path / PAGE}")
     return exit_codes.of(found.valid)
 
 
 def _asked(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverPlan:
     """What the command line asks for.  Raises UsageError."""
-    from onethrone.harness.experiments.failover.measuring import FailoverPlan, Target
+    from onethrone.harness.experiments.failover.measurement import FailoverPlan, MeasuredSystem
 
     targets = []
     by_name = {str(ensemble): ensemble for ensemble in systems.ensembles(system)}
     for number, (name, ensemble) in enumerate(by_name.items(), 1):
         made = _plan(plan, ensemble)
         of_runs = f"{number}-{system_of(made).profile().name}"  # `made.system` may be a path
-        targets.append(Target(name, made.replace(name=of_runs)))
+        targets.append(MeasuredSystem(name, made.replace(name=of_runs)))
     began = datetime.now(UTC).strftime("%Y-%m-%d %H:%M UTC")
     return FailoverPlan(tuple(targets), tuple(dict.fromkeys(word.strip() for word in faults)), rounds, began)
 
@@ -178,7 +187,7 @@ def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
 
 def _latest(folder: Path | None, results: Path) -> Path:
     """The folder of the measurement to go on with: the one that is named, or the one that was begun last."""
-    from onethrone.harness.experiments.failover.figures import FILE
+    from onethrone.harness.experiments.failover.metrics import FILE
 
     place = folder or results / NAME / "latest"
     if not (place / FILE).is_file():

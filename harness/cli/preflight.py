@@ -99,7 +99,7 @@ def preflight(
         progress.log(line)
     made = folders.create(results.resolve(), NAME)
     with made.in_progress(has_verdict=False):
-        found, outcome = flights.fly(prepared, made.path, progress)
+        found, outcome = flights.run_preflight(prepared, made.path, progress)
     folders.RunFolder(outcome.folder.path, made.results).link_as_latest()
     if as_json:
         click.echo(json.dumps(msgspec.to_builtins(found) | {"folder": str(made.path)}))

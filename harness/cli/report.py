@@ -95,10 +95,10 @@ def _of_campaign(folder: Path, out: Path | None, group: str | None, as_json: boo
 def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
     """Print the Markdown, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
     from onethrone.checker.verdict import check
-    from onethrone.harness.campaign.markdown import of_night
+    from onethrone.harness.campaign.markdown import of_campaign
     from onethrone.harness.report.markdown import run_markdown
 
-    text = of_night(path) if folders.is_campaign(path) else run_markdown(path, check(path))
+    text = of_campaign(path) if folders.is_campaign(path) else run_markdown(path, check(path))
     if out is not None:
         files.write_atomically(out, text.encode())
     if as_json:

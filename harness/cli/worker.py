@@ -40,9 +40,9 @@ def main(words: list[str]) -> int:
         compiled.collect_seldom()
         simulate(campaign, campaign / "runs" / rest[1])
     elif what == "keep":
-        from onethrone.harness.campaign.batch import keep_here
+        from onethrone.harness.campaign.batch import save_run
 
-        keep_here(Path(rest[0]))
+        save_run(Path(rest[0]))
     elif what == "judge":
         from onethrone.harness.campaign.host_run import judge
 

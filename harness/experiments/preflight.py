@@ -23,7 +23,7 @@ from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.failover import words
+from onethrone.harness.experiments.failover import report
 from onethrone.harness.experiments.failover.rounds import Outcome, Round, read_rounds
 from onethrone.harness.experiments.failover.schedules import workload
 from onethrone.harness.plan import generator
@@ -142,7 +142,7 @@ def _schedule(faults: Iterable[Fault], servers: int, for_s: float, past_bounds_s
     return Schedule(0, servers, everyone_at_s + past_bounds_s, CALM_S, ends_s, everyone_at_s, tuple(timed))
 
 
-def fly(prepared: PreparedRun, folder: Path, progress: Progress) -> tuple[Preflight, RunOutcome]:
+def run_preflight(prepared: PreparedRun, folder: Path, progress: Progress) -> tuple[Preflight, RunOutcome]:
     """Carry it out, and keep everything in this folder.  Raises what `execute` does."""
     file = folder / "schedule.json"
     prepared.schedule.save(file)
@@ -211,7 +211,12 @@ def table(found: Preflight) -> str:
     """The answer for the terminal."""
     promises = [(promise.promise, promise.held, promise.why) for promise in found.promises]
     faults = [
-        (FAULTS[cost.fault][0], words.length(cost.without_leader_ms), words.length(cost.without_writes_ms), _said(cost))
+        (
+            FAULTS[cost.fault][0],
+            report.duration(cost.without_leader_ms),
+            report.duration(cost.without_writes_ms),
+            _said(cost),
+        )
         for cost in found.faults
     ]
     return "\n".join(

@@ -12,10 +12,10 @@ from urllib.parse import urlencode
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from onethrone.harness.report.formatting import duration, thousands, timestamp
-from onethrone.harness.serve import nights
-from onethrone.harness.serve.catalogue import FILTERS, CatalogueRow, Query, choices, select
-from onethrone.harness.serve.tree import NotThere, Tree
-from onethrone.harness.serve.watching import Watched
+from onethrone.harness.serve import trends as nights
+from onethrone.harness.serve.catalog import FILTERS, CatalogRow, Query, choices, select
+from onethrone.harness.serve.live import LiveRun
+from onethrone.harness.serve.tree import NotFound, Tree
 from onethrone.harness.watch.status import PHASES, WINDOW_NS, RunStatus
 
 PAGE_ROWS = 200
@@ -77,7 +77,7 @@ def size(number: int) -> str:
 # ---- the table -----------------------------------------------------------------------------------------------------
 
 
-def table(rows: list[CatalogueRow], query: Query, page: int, results: str, *, more: bool, part: bool) -> bytes:
+def table(rows: list[CatalogRow], query: Query, page: int, results: str, *, more: bool, part: bool) -> bytes:
     """The runs and campaigns that fit the query; with `part`, without the page around."""
     found = select(rows, query)
     pages = max(1, -(-len(found) // PAGE_ROWS))
@@ -108,7 +108,7 @@ def _link(query: Query, **change: Any) -> str:
     return "/?" + urlencode(fields | ({"page": page} if page > 1 else {}))
 
 
-def trends(tree: Tree, rows: list[CatalogueRow]) -> bytes:
+def trends(tree: Tree, rows: list[CatalogRow]) -> bytes:
     """How the nights of each campaign went, one after the other."""
     return _render("nights.html", campaigns=nights.campaigns(tree, rows), worlds=nights.WORLDS)
 
@@ -125,12 +125,12 @@ class _Entry(NamedTuple):
     leads_to: str
 
 
-def folder(tree: Tree, real: Path, row: CatalogueRow | None) -> bytes:
+def folder(tree: Tree, real: Path, row: CatalogRow | None) -> bytes:
     """What lies in a folder, and if it is a run's, what came of it.  Raises NotThere."""
     try:
         names = sorted(os.listdir(real))
     except OSError:
-        raise NotThere from None
+        raise NotFound from None
     entries = [_entry(tree, real / name) for name in names[:FILES_MAX]]
     parts = real.relative_to(tree.root).parts
     trail = [(name, "/r/" + tree.below(tree.root.joinpath(*parts[: n + 1])) + "/") for n, name in enumerate(parts)]
@@ -149,7 +149,7 @@ def _entry(tree: Tree, path: Path) -> _Entry:
         leads_to = os.readlink(path) if path.is_symlink() else ""
         real = tree.real(path)
         about = real.stat()
-    except (NotThere, OSError):
+    except (NotFound, OSError):
         return _Entry(path.name, "", False, 0, "it leads outside, or nowhere")
     folder = real.is_dir()
     url = tree.below(path) + ("/" if folder else "")
@@ -171,7 +171,7 @@ class _Band(NamedTuple):
     words: str
 
 
-def live(path: str, row: CatalogueRow | None, watched: Watched, others: list[CatalogueRow], *, part: bool) -> bytes:
+def live(path: str, row: CatalogRow | None, watched: LiveRun, others: list[CatalogRow], *, part: bool) -> bytes:
     """A run as its history shows it now, with links to others that go on.  `watched` has to be locked."""
     follower = watched.follower
     scene, now = follower.scene, follower.now

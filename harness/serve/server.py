@@ -34,9 +34,9 @@ from typing import Any, BinaryIO
 from urllib.parse import parse_qsl
 
 from onethrone.harness.serve import pages
-from onethrone.harness.serve.catalogue import SORTS, Catalogue, Query
-from onethrone.harness.serve.tree import NotThere, Tree
-from onethrone.harness.serve.watching import Watching
+from onethrone.harness.serve.catalog import SORTS, Catalog, Query
+from onethrone.harness.serve.live import LiveRuns
+from onethrone.harness.serve.tree import NotFound, Tree
 
 CONNECTIONS_MAX = 48
 CONNECTIONS_MAX_PER_CLIENT = 32
@@ -102,8 +102,8 @@ class ResultsServer(ThreadingHTTPServer):
     def __init__(self, results: Path, host: str, port: int, *, connections_max: int = CONNECTIONS_MAX) -> None:
         """Binds at once.  Raises OSError when the folder is not there, or the address cannot be had."""
         self.tree = Tree(results)
-        self.catalogue = Catalogue(self.tree)
-        self.watching = Watching(self.tree)
+        self.catalogue = Catalog(self.tree)
+        self.watching = LiveRuns(self.tree)
         self.names = _names(host)
         self.static = {
             name: (resources.files(package).joinpath("static", name).read_bytes(), kind)
@@ -284,7 +284,7 @@ class RequestHandler(BaseHTTPRequestHandler):
             return
         try:
             self._answer()
-        except NotThere:
+        except NotFound:
             self._error_page(HTTPStatus.NOT_FOUND, "There is nothing here.")
         except OSError:
             self.close_connection = True
@@ -328,7 +328,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         elif path == "/favicon.ico":
             self._redirect("/static/crown.svg")
         else:
-            raise NotThere
+            raise NotFound
 
     def _table(self, asked: dict[str, str], part: bool) -> None:
         fields = {name: asked[name][:200] for name in Query.__dataclass_fields__ if name in asked}
@@ -357,7 +357,7 @@ class RequestHandler(BaseHTTPRequestHandler):
             self._send_page(pages.folder(tree, real, self.server.catalogue.row(real)))
             return
         if rest.endswith("/"):
-            raise NotThere
+            raise NotFound
         with tree.open(real) as file:
             self._send_file(file, real)
 
@@ -379,7 +379,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         with watched.lock:
             try:
                 watched.catch_up()
-            except NotThere:
+            except NotFound:
                 if row is None:
                     raise
             others = [other for other in server.catalogue.going_on() if other != row]

@@ -15,7 +15,7 @@ from typing import BinaryIO
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 
-class NotThere(Exception):
+class NotFound(Exception):
     """Nothing that may be shown is at that path."""
 
 
@@ -29,7 +29,7 @@ class Tree:
         """The real path, inside the root, of a URL's path ("" is the root itself).  Raises NotThere."""
         names = [os.fsdecode(unquote_to_bytes(part)) for part in url_path.split("/")] if url_path else []
         if any(name in ("", ".", "..") or "/" in name or "\0" in name for name in names):
-            raise NotThere
+            raise NotFound
         return self.real(self.root.joinpath(*names))
 
     def real(self, path: Path) -> Path:
@@ -37,16 +37,16 @@ class Tree:
         try:
             real = path.resolve(strict=True)
         except (OSError, RuntimeError, ValueError):  # RuntimeError: links that lead in a circle
-            raise NotThere from None
+            raise NotFound from None
         if not real.is_relative_to(self.root):
-            raise NotThere
+            raise NotFound
         return real
 
     def open(self, real: Path) -> BinaryIO:
         """Open a regular file that `find` or `real` gave.  Raises NotThere."""
         names = real.relative_to(self.root).parts
         if not names:
-            raise NotThere
+            raise NotFound
         here = -1
         try:
             here = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -57,13 +57,13 @@ class Tree:
             # Without O_NONBLOCK, a FIFO would hold this thread for ever.
             file = os.open(names[-1], os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC, dir_fd=here)
         except OSError:
-            raise NotThere from None
+            raise NotFound from None
         finally:
             if here >= 0:
                 os.close(here)
         if not stat.S_ISREG(os.fstat(file).st_mode):
             os.close(file)
-            raise NotThere
+            raise NotFound
         return os.fdopen(file, "rb")
 
     def below(self, real: Path) -> str:

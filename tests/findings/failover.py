@@ -14,8 +14,8 @@ import sys
 from pathlib import Path
 
 from onethrone.harness.cli import onethrone
-from onethrone.harness.experiments.failover import figures, words
-from onethrone.harness.experiments.failover.figures import Failover
+from onethrone.harness.experiments.failover import metrics, report
+from onethrone.harness.experiments.failover.metrics import Failover
 from tests.findings.__main__ import HERE
 
 PAGE = HERE.parents[1] / "docs" / "failover.md"
@@ -30,7 +30,7 @@ etcd may lose its leader to `one-way`: a follower that no longer hears the leade
 def written(page: str, found: Failover) -> str:
     """The page with this measurement as its first example."""
     command = f"$ onethrone failover --hosts {found.hosts} --system {','.join(found.systems)} --rounds {found.asked}"
-    _, _, table = words.table(found).partition("\n\n")
+    _, _, table = report.table(found).partition("\n\n")
     about = (
         f"Measured on {found.began[:10]}, on a machine with {found.cores} cores (load average {found.load:g}).\n{ETCD}"
     )
@@ -46,14 +46,14 @@ def main() -> None:
     parser.add_argument("--results", type=Path, default=Path("build/failover"))
     given = parser.parse_args()
     folder = given.results / "failover" / "latest"
-    begun = (folder / figures.FILE).is_file() and figures.load(folder).to_go
+    begun = (folder / metrics.FILE).is_file() and metrics.load(folder).to_go
     what = ["--resume"] if begun else ["--hosts", "lab:3", "--system", SYSTEMS]
     try:
         onethrone.main(["failover", *what, "--rounds", str(given.rounds), "--results", str(given.results)])
     except SystemExit as ended:
         if ended.code:
             raise
-    PAGE.write_text(written(PAGE.read_text(encoding="utf-8"), figures.load(folder)), encoding="utf-8")
+    PAGE.write_text(written(PAGE.read_text(encoding="utf-8"), metrics.load(folder)), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -151,7 +151,7 @@ def _harmless(folder: Path) -> Iterator[None]:
             ("onethrone.harness.hosts.provision.lab.end", started),
             ("onethrone.harness.hosts.provision.lab.running", list),
             ("onethrone.harness.hosts.ssh.remote.Remote.__init__", started),
-            ("onethrone.harness.experiments.bisect.installer._output", started),
+            ("onethrone.harness.experiments.bisect.versions._output", started),
             ("onethrone.harness.systems.pypi._pip", started),
             ("onethrone.harness.systems.pypi.releases", lambda project: saved.RELEASES),
         ):
@@ -163,16 +163,16 @@ def _harmless(folder: Path) -> Iterator[None]:
 def _stopping() -> Iterator[None]:
     """Whatever would begin a run, a campaign, a search or hosts ends with `STARTED` instead."""
     import onethrone.harness.campaign.controller
-    import onethrone.harness.campaign.places
+    import onethrone.harness.campaign.host_check
     import onethrone.harness.cli.campaign
     import onethrone.harness.cli.hosts
     import onethrone.harness.cli.simulate
     import onethrone.harness.common.archive
     import onethrone.harness.hosts.provision.registry
     import onethrone.harness.runs.run
-    import onethrone.harness.serve.catalogue
+    import onethrone.harness.serve.catalog
+    import onethrone.harness.serve.live
     import onethrone.harness.serve.server
-    import onethrone.harness.serve.watching
     import onethrone.harness.shrink.run
     import onethrone.node.agent.agent
     import onethrone.node.agent.links
@@ -229,10 +229,10 @@ def _stopping() -> Iterator[None]:
         for owner, name, replacement in (
             (onethrone.harness.runs.run._Run, "execute", started),
             (onethrone.harness.campaign.controller.Controller, "run", unlocked),
-            (onethrone.harness.serve.catalogue, "LOOK_AGAIN_S", 0),  # or pages show the files of an earlier case
-            (onethrone.harness.serve.watching, "FOLLOWED_MAX", 0),
+            (onethrone.harness.serve.catalog, "LOOK_AGAIN_S", 0),  # or pages show the files of an earlier case
+            (onethrone.harness.serve.live, "FOLLOWED_MAX", 0),
             (onethrone.harness.common.archive, "build", cache(onethrone.harness.common.archive.build)),
-            (onethrone.harness.campaign.places, "check", started),
+            (onethrone.harness.campaign.host_check, "check", started),
             (onethrone.harness.cli.campaign, "_check_again", lambda plan, log: None),
             (onethrone.harness.hosts.provision.registry, "hosts_for", hosts),
             (onethrone.harness.hosts.provision.registry, "up", started),

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.campaign import figures
+from onethrone.harness.campaign import metrics
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.bisect.bisection import Bisection, ReleaseRun, TriedRelease
+from onethrone.harness.experiments.bisect.bisection import Bisection, Release, ReleaseRun
 from onethrone.harness.experiments.failover import schedules
-from onethrone.harness.experiments.failover.measuring import FailoverPlan, Measurement, Target
+from onethrone.harness.experiments.failover.measurement import FailoverPlan, MeasuredSystem, Measurement
 from onethrone.harness.explore.search import Exploration
 from onethrone.harness.explore.state_space import ExplorationBounds, StateSpace
 from onethrone.harness.plan.hosts import HostsPlan
@@ -36,7 +36,7 @@ def prepare(folder: Path, run: Path, campaign: Path) -> None:
     for name in ("campaign.jsonl", "campaign.toml", OUTCOME):
         (folder / "night" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(campaign / name, folder / "night" / name)
-    figures.read(folder / "night")  # it saves SUM
+    metrics.read(folder / "night")  # it saves SUM
 
 
 def _measurement(folder: Path) -> None:
@@ -45,7 +45,9 @@ def _measurement(folder: Path) -> None:
     simulate(1, servers=3, schedule=schedules.run_of(_PLAN, {"kill": 2}, 1)[1], save_to=run)
     for host in run.glob("n?"):
         shutil.rmtree(host)
-    Measurement(folder, FailoverPlan((Target("onethrone", _PLAN),), ("kill",), 2, "today"), Progress(quiet=True))
+    Measurement(
+        folder, FailoverPlan((MeasuredSystem("onethrone", _PLAN),), ("kill",), 2, "today"), Progress(quiet=True)
+    )
 
 
 def _bisection(folder: Path, run: Path) -> None:
@@ -62,7 +64,7 @@ def _bisection(folder: Path, run: Path) -> None:
         hosts="lab:3",
         asked=1,
         releases=[
-            TriedRelease(name, [ReleaseRun("broken" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
+            Release(name, [ReleaseRun("broken" if name == RELEASES[0] else "held", f"runs/{name}", "Judged")])
             for name in RELEASES
         ],
     )

@@ -10,18 +10,17 @@ import msgspec
 from onethrone.checker.catalog import CODES
 from onethrone.harness.campaign.coverage import Coverage
 from onethrone.harness.campaign.journal import CampaignJournal, Job
-from onethrone.harness.campaign.outcome import CountedOutcome, Failure, save
+from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature, save
 from onethrone.harness.campaign.plan import (
     PLAN,
     SIMULATOR,
     CampaignPlan,
-    InSimulator,
-    OnHosts,
+    HostsSection,
+    SimulatorSection,
 )
-from onethrone.harness.campaign.signature import Signature
-from onethrone.harness.campaign.tally import DONE
+from onethrone.harness.campaign.totals import TIME_UP
 
-PLAN_OF_ONE = CampaignPlan(hosts=OnHosts(ensembles=("lab:3",)), simulator=InSimulator(processes=0))
+PLAN_OF_ONE = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
 
 
 def broke(code: str, message: str, bug: str = "", seed: int = 7) -> Failure:
@@ -41,14 +40,14 @@ def night(folder: Path, *runs: Failure | Coverage | None, plan: CampaignPlan = P
         job = _job(number)
         coverage = run if isinstance(run, Coverage) else Coverage()
         (folder / "runs" / job.id).mkdir(parents=True)
-        save(CountedOutcome(valid=1, coverage=coverage), folder / "runs" / job.id)
+        save(JobOutcome(valid=1, coverage=coverage), folder / "runs" / job.id)
         if isinstance(run, Failure):
             key = run.signature.key
             _count(journal, job, invalid=1, new=[] if key in known else [msgspec.to_builtins(run)], groups={key: 1})
             known.add(key)
         else:
             _count(journal, job, valid=1)
-    journal.write("over", why=DONE)
+    journal.write("over", why=TIME_UP)
     journal.close()
     return folder
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from onethrone.harness.campaign import child, journal
-from onethrone.harness.campaign.tally import Tally, add_up
+from onethrone.harness.campaign.totals import Totals, read_totals
 
 ONETHRONE = [sys.executable, "-c", "from onethrone.harness.cli import main; main()"]
 
@@ -83,8 +83,8 @@ def entries(campaign: Path, what: str) -> list[dict[str, Any]]:
     return [entry for entry in journal.read(campaign) if entry["what"] == what]
 
 
-def tally(campaign: Path) -> Tally:
-    return add_up(campaign)
+def tally(campaign: Path) -> Totals:
+    return read_totals(campaign)
 
 
 def until(condition: Callable[[], Any], why: str, deadline_s: float = 200) -> Any:

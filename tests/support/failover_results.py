@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import math
 
-from onethrone.harness.experiments.failover import figures
-from onethrone.harness.experiments.failover.figures import Failover, FailoverRow
+from onethrone.harness.experiments.failover import metrics
+from onethrone.harness.experiments.failover.metrics import Failover, FailoverRow
 from onethrone.harness.experiments.failover.rounds import Round
 
 
 def row(lengths: list[float], system: str = "onethrone", fault: str = "kill") -> FailoverRow:
     rounds = [Round("led", "r", 1.0, ms) if ms < math.inf else Round("no leader", "r", 1.0, 99e3) for ms in lengths]
-    return figures.row_of(rounds, system=system, title="T", settings={"tick_ms": 500}, servers=3, fault=fault)
+    return metrics.row_of(rounds, system=system, title="T", settings={"tick_ms": 500}, servers=3, fault=fault)
 
 
 def measured(*rows: FailoverRow) -> Failover:

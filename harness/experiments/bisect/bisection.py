@@ -16,8 +16,8 @@ from onethrone.checker.plural import plural
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
-from onethrone.harness.experiments.bisect.installer import Installer
-from onethrone.harness.experiments.bisect.search import State, chance_of_a_miss, changes, next_to_try
+from onethrone.harness.experiments.bisect.search import State, changes, miss_probability, next_to_try
+from onethrone.harness.experiments.bisect.versions import Installer
 
 FILE = "bisect.json"
 Outcome = Literal["broken", "held", "unknown"]
@@ -32,7 +32,7 @@ class ReleaseRun(msgspec.Struct, frozen=True):
     summary: str
 
 
-class TriedRelease(msgspec.Struct):
+class Release(msgspec.Struct):
     """A version, and its runs so far."""
 
     version: Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9.!+_-]{0,39}\Z")]
@@ -71,14 +71,14 @@ class Bisection(msgspec.Struct, kw_only=True):
     hosts: str
     asked: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)]
     """Runs of each release that is tried."""
-    releases: Annotated[list[TriedRelease], msgspec.Meta(min_length=2)]
+    releases: Annotated[list[Release], msgspec.Meta(min_length=2)]
     """The oldest first."""
     failed: str = ""
     """The version that the given run failed with: it is bad, whatever its other runs show."""
     installer: Installer | None = None
     """None: the system fetches its own releases."""
 
-    def state(self, release: TriedRelease) -> State:
+    def state(self, release: Release) -> State:
         if len(release.runs) < self.asked:
             return "untried"
         if release.count("broken") or release.version == self.failed:
@@ -89,7 +89,7 @@ class Bisection(msgspec.Struct, kw_only=True):
     def states(self) -> list[State]:
         return [self.state(release) for release in self.releases]
 
-    def next(self) -> TriedRelease | None:
+    def next(self) -> Release | None:
         """The release to try next; None: there is an answer.
 
         The one that failed goes first: whether the schedule shows the failure again is worth knowing at once.
@@ -129,10 +129,10 @@ class Bisection(msgspec.Struct, kw_only=True):
             return f"No change: {self.promise} holds in every release that was tried and judged"
         return "No release could be judged"
 
-    def _sure(self, good: TriedRelease) -> float:
+    def _sure(self, good: Release) -> float:
         bad = [release for release in self.releases if self.state(release) == "bad"]
         broken, held = (sum(release.count(outcome) for release in bad) for outcome in ("broken", "held"))
-        return round(1 - chance_of_a_miss(broken, broken + held, good.count("held")), 3)
+        return round(1 - miss_probability(broken, broken + held, good.count("held")), 3)
 
     def to_dict(self) -> dict[str, Any]:
         """The object in `bisect.json`: with the answer and each release's state, for other programs."""

@@ -11,7 +11,7 @@ There is an answer where one change explains everything that is known: `bad bad 
 broken.  Two changes contradict that, and then there is none.
 
 How sure the answer is.  A break proves that a release is bad.  That one is good is less sure: a bad release may hold a
-few runs by chance.  `chance_of_a_miss` is the chance of that, if every bad release breaks the promise equally often in
+few runs by chance.  `miss_probability` is the chance of that, if every bad release breaks the promise equally often in
 each run.  How often that is, is learned from the runs of the bad releases: `broken` of `runs`, with every rate equally
 likely before.  By Bayes' rule, the next `clean` runs of a bad release then all hold with the chance
 
@@ -63,6 +63,6 @@ def next_to_try(states: Sequence[State]) -> int | None:
     return newer[-1] if newer else older[0] if older else None
 
 
-def chance_of_a_miss(broken: int, runs: int, clean: int) -> float:
+def miss_probability(broken: int, runs: int, clean: int) -> float:
     """The chance that a bad release holds `clean` runs, where bad releases broke the promise in `broken` of `runs`."""
     return math.prod((runs - broken + 1 + i) / (runs + 2 + i) for i in range(clean))

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import re
+import signal
+import subprocess
 from collections.abc import Sequence
 
+import msgspec
+
 from onethrone.harness import UsageError
+from onethrone.harness.common import signals
 from onethrone.harness.common.toml import did_you_mean
 
 _VERSION = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 """Safe in a shell command, and as the name of a folder."""
 
 
-def chosen(words: str, released: Sequence[str]) -> list[str]:
+def select_releases(words: str, released: Sequence[str]) -> list[str]:
     """The versions that are meant, in the order of `released`, which are all there are.  Raises UsageError."""
     first, dots, last = words.partition("..")
     named = [first.strip(), last.strip()] if dots else [word.strip() for word in words.split(",")]
@@ -28,7 +35,7 @@ def chosen(words: str, released: Sequence[str]) -> list[str]:
     return found
 
 
-def as_listed(words: str) -> list[str]:
+def parse_versions(words: str) -> list[str]:
     """The versions for an install command, in the order given.  Raises UsageError."""
     if ".." in words:
         raise UsageError("--install needs a list of versions, oldest first, as in 3.8.4,3.9.2,3.9.3")
@@ -36,4 +43,55 @@ def as_listed(words: str) -> list[str]:
     for version in named:
         if not _VERSION.fullmatch(version):
             raise UsageError(f"{version!r} is not a version: use up to 40 letters, digits, dots, dashes or underscores")
-    return chosen(words, named)
+    return select_releases(words, named)
+
+
+# The user's command that installs a version: `bisect --install './fetch.sh {version}'`.
+#
+# The shell runs it on the controller.  Each line of its output that has the form KEY=VALUE is a setting of the system for
+# that version, such as `jars=/opt/zookeeper-3.9.3`.  Other lines are ignored.
+
+PLACEHOLDER = "{version}"
+DEADLINE_S = 1800
+"""Long enough to build a release from source."""
+
+
+class Installer(msgspec.Struct, frozen=True):
+    """The command, and the working directory that it keeps when a bisection is resumed."""
+
+    command: str
+    directory: str
+
+    def install(self, version: str) -> list[str]:
+        """Runs the command, and returns the settings that it printed.  Raises UsageError."""
+        command = self.command.replace(PLACEHOLDER, version)
+        try:
+            return re.findall(r"^\w+=.*", _output(command, self.directory), re.MULTILINE)
+        except subprocess.CalledProcessError as error:
+            last_line = error.stderr.strip().rpartition("\n")[2][-300:]
+            problem = f"failed: {last_line or f'exit status {error.returncode}'}"
+        except subprocess.TimeoutExpired:
+            problem = f"did not finish within {DEADLINE_S} s"
+        except OSError as error:
+            problem = f"cannot run in {self.directory}: {error.strerror}"
+        raise UsageError(f"`{command}` {problem}", where="--install")
+
+
+def _output(command: str, directory: str) -> str:
+    """Like `subprocess.check_output`, but a timeout or a signal also kills the shell's children."""
+    with (
+        signals.handled(signals.TERMINATING, signal.default_int_handler),
+        subprocess.Popen(
+            ["sh", "-c", command], cwd=directory, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE, text=True, errors="replace", start_new_session=True,
+        ) as shell,
+    ):  # fmt: skip
+        try:
+            output, errors = shell.communicate(timeout=DEADLINE_S)
+        except BaseException:  # Ctrl-C, too: in its own session the shell does not receive it
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
+            raise
+    if shell.returncode:
+        raise subprocess.CalledProcessError(shell.returncode, command, output, errors)
+    return output

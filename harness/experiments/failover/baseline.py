@@ -2,9 +2,9 @@
 
 The rules:
 
-1.  A sample is worse if two things are true.  Ranks as high as its own have a chance of less than `LEVEL`, were nothing
+1.  A sample is worse if two things are true.  Ranks as high as its own have a chance of less than `ALPHA`, were nothing
     changed.  And its mean is longer by more than a tenth and 20 ms: that much may be due to a busier machine.
-2.  `LEVEL` is for all comparisons together, so each has its share (Bonferroni).
+2.  `ALPHA` is for all comparisons together, so each has its share (Bonferroni).
 3.  A sample that could not be worse at this level, whatever its rounds were, has too few rounds to decide.
 4.  Rounds without a leader within the bound have no length.  They are a sample of their own, in which each counts as 1
     and the others as 0; any rise matters.
@@ -20,18 +20,18 @@ from statistics import fmean
 from typing import Literal, NamedTuple, get_args
 
 from onethrone.harness import UsageError
-from onethrone.harness.experiments.failover.figures import (
-    ComparedWith,
+from onethrone.harness.experiments.failover.metrics import (
+    BaselineComparison,
     Comparison,
     Failover,
     FailoverRow,
-    Figure,
+    Metric,
     sample,
 )
 from onethrone.harness.experiments.failover.ranks import Sample, greater, least
 from onethrone.harness.systems import notation
 
-LEVEL = 0.01
+ALPHA = 0.01
 
 Change = Literal["worse", "not worse", "too few rounds"]
 
@@ -65,18 +65,18 @@ class Baseline(NamedTuple):
             )
         return same[0]
 
-    def compare(self, now: Failover) -> ComparedWith:
+    def compare(self, now: Failover) -> BaselineComparison:
         """Every sample of `now` beside that of the baseline, but for those in which nothing differs."""
         pairs = [
             (new, old, figure)
             for new in now.rows
             for old in [self.row(new.system, new.fault, new.servers)]
-            for figure in get_args(Figure)
+            for figure in get_args(Metric)
             if (after := sample(new.rounds, figure)) and (before := sample(old.rounds, figure))
             if len({*after, *before}) > 1
         ]
-        level = LEVEL / max(1, len(pairs))
-        return ComparedWith(self.file, level, [_compare(new, old, figure, level) for new, old, figure in pairs])
+        level = ALPHA / max(1, len(pairs))
+        return BaselineComparison(self.file, level, [_compare(new, old, figure, level) for new, old, figure in pairs])
 
 
 def _name(system: str) -> list[str]:
@@ -86,7 +86,7 @@ def _name(system: str) -> list[str]:
     return sorted({PurePath(name).name for name in names})
 
 
-def _compare(row: FailoverRow, baseline: FailoverRow, figure: Figure, level: float) -> Comparison:
+def _compare(row: FailoverRow, baseline: FailoverRow, figure: Metric, level: float) -> Comparison:
     new, old = sample(row.rounds, figure), sample(baseline.rounds, figure)
     chance, result = judge(new, old, level, any_rise=figure == "failures")
     return Comparison(row.system, baseline.system, row.fault, figure, fmean(old), fmean(new), chance, result)

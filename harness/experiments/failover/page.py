@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from onethrone.harness.experiments.failover import words
-from onethrone.harness.experiments.failover.figures import Failover, FailoverRow, Figure, Spread, sample
+from onethrone.harness.experiments.failover import report
+from onethrone.harness.experiments.failover.metrics import Distribution, Failover, FailoverRow, Metric, sample
 from onethrone.harness.report.document import Document
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.grudges import SHAPES
@@ -15,7 +15,7 @@ LOW_MS = 10.0
 """The left edge of the pictures, whose scale is logarithmic.  Shorter times stand there."""
 
 _PAGE = Document(
-    "onethrone.harness.experiments.failover", "page.html", "page.css", ms=words.length, change=words.change
+    "onethrone.harness.experiments.failover", "page.html", "page.css", ms=report.duration, change=report.change
 )
 
 
@@ -25,8 +25,8 @@ def render(found: Failover) -> str:
     return _PAGE.render(
         {
             "found": found,
-            "headline": words.headline(found),
-            "systems": words.systems(found),
+            "headline": report.headline(found),
+            "systems": report.systems(found),
             "sections": [
                 {
                     "fault": fault,
@@ -35,7 +35,7 @@ def render(found: Failover) -> str:
                 }
                 for fault in found.faults
             ],
-            "marks": [words.length(LOW_MS * 10**n) for n in range(round(math.log10(high / LOW_MS)) + 1)],
+            "marks": [report.duration(LOW_MS * 10**n) for n in range(round(math.log10(high / LOW_MS)) + 1)],
         }
     )
 
@@ -56,11 +56,11 @@ def _about(fault: str) -> str:
 def _row(row: FailoverRow, high: float) -> dict[str, Any]:
     return {
         "system": row.system,
-        "notes": words.notes(row),
+        "notes": report.notes(row),
         "quiet_ms": row.quiet_ms,
         "samples": [
             {
-                "words": words.NAMES[figure],
+                "words": report.NAMES[figure],
                 "spread": spread,
                 "marks": [_place(ms, high) for ms in sample(row.rounds, figure)],
                 "median": _place(spread.median_ms, high) if spread else None,
@@ -70,7 +70,7 @@ def _row(row: FailoverRow, high: float) -> dict[str, Any]:
     }
 
 
-def _spreads(row: FailoverRow) -> list[tuple[Figure, Spread | None]]:
+def _spreads(row: FailoverRow) -> list[tuple[Metric, Distribution | None]]:
     return [("without_leader", row.without_leader), ("without_writes", row.without_writes)]
 
 

@@ -12,11 +12,10 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign import batch, journal, outcome
-from onethrone.harness.campaign.journal import Job, WorkSpec
-from onethrone.harness.campaign.ledger import Books
-from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.journal import Job, JobSpec
+from onethrone.harness.campaign.outcome import JobOutcome, Signature
 from onethrone.harness.campaign.plan import PLAN, SIMULATOR, load
-from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search
 from onethrone.harness.simulator.simulated_run import SimulatedRun
@@ -35,11 +34,11 @@ def begun(campaign: Path, name: str = "s1", bug: str = "") -> Path:
     folder = campaign / "runs" / name
     folder.mkdir(parents=True)
     job = Job(name, "simulate", SIMULATOR, "plain", 3, "crashes", 100, RUNS, "onethrone", bug, guided=True)
-    (folder / journal.SPEC).write_bytes(msgspec.json.encode(WorkSpec(job)))
+    (folder / journal.SPEC).write_bytes(msgspec.json.encode(JobSpec(job)))
     return folder
 
 
-def finished(campaign: Path, folder: Path) -> CountedOutcome:
+def finished(campaign: Path, folder: Path) -> JobOutcome:
     batch.simulate(campaign, folder)
     found = outcome.load(folder)
     assert found is not None
@@ -107,14 +106,14 @@ def test_a_batch_that_is_given_up_keeps_what_it_found(tmp_path: Path, monkeypatc
     kill_at(monkeypatch, 3)
     with pytest.raises(Killed):
         batch.simulate(tmp_path, folder)
-    found = batch.given_up(folder, journal.spec_in(folder).job, outcome.Trouble("it does not start", 100))
+    found = batch.abandon(folder, journal.read_spec(folder).job, outcome.JobProblem("it does not start", 100))
     assert (found.valid, found.unknown, len(found.harness)) == (3, RUNS - 3, 1)
 
 
 def test_a_common_failure_does_not_hide_a_rare_one_late_in_the_batch() -> None:
-    total = CountedOutcome()
+    total = JobOutcome()
     for seed, promise in enumerate(["epochs"] * (outcome.LISTED_MAX + 5) + ["votes"]):
-        one = CountedOutcome(invalid=1)
+        one = JobOutcome(invalid=1)
         one.failed(outcome.Failure(Signature(promise, "a shape", "onethrone", ""), "a message", seed, 1.0))
         total.add(one)
     assert [failure.signature.promise for failure in total.failures] == ["epochs"] * outcome.LISTED_MAX + ["votes"]
@@ -123,7 +122,7 @@ def test_a_common_failure_does_not_hide_a_rare_one_late_in_the_batch() -> None:
 @pytest.mark.parametrize("how", ["guided", "random"])
 def test_batches_grow_with_each_round_of_the_deck(tmp_path: Path, how: str) -> None:
     (tmp_path / PLAN).write_text(QUICK.replace("batch = 6", f'batch = 300\nsearch = "{how}"'))
-    books = Books(tmp_path, load(tmp_path / PLAN), print)
+    books = CampaignState(tmp_path, load(tmp_path / PLAN), print)
     canary, *jobs = (books.next_run("simulate", SIMULATOR).job for _ in range(5))
     books.close()
     assert (canary.canary, canary.guided) == (True, False)

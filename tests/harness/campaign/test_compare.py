@@ -9,11 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.harness.campaign.compare import all_in_one, compare, table
-from onethrone.harness.campaign.coverage import Coverage, Lengths
-from onethrone.harness.campaign.outcome import Failure
-from onethrone.harness.campaign.plan import VIOLATION, Setting
-from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.compare import compare, failure_p_value, table
+from onethrone.harness.campaign.coverage import Coverage, Histogram
+from onethrone.harness.campaign.outcome import Failure, Signature
+from onethrone.harness.campaign.plan import VIOLATION, Target
 from onethrone.harness.cli.onethrone import main
 from tests.support.campaign_folders import PLAN_OF_ONE, broke, night
 
@@ -24,7 +23,7 @@ LOST = broke("lost-write", "value 7 was lost")
 
 def covering(*kinds: str, leaderless_ms: tuple[float, ...] = ()) -> Coverage:
     """A run with these faults on the leader, and these times without one after a kill."""
-    lengths = Lengths()
+    lengths = Histogram()
     for ms in leaderless_ms:
         lengths.take(ms)
     return Coverage({kind: {"leader": 1} for kind in kinds}, elections={"kill": lengths} if leaderless_ms else {})
@@ -56,7 +55,7 @@ def test_a_planted_bug_does_not_excuse_a_failure_of_the_correct_server(tmp_path:
 
 
 def test_a_failure_is_not_gone_if_its_system_did_not_run(tmp_path: Path) -> None:
-    other = msgspec.structs.replace(PLAN_OF_ONE, settings=(Setting(system="zookeeper", on=("hosts",)),))
+    other = msgspec.structs.replace(PLAN_OF_ONE, settings=(Target(system="zookeeper", on=("hosts",)),))
     found = compare(night(tmp_path / "a", LOST), night(tmp_path / "b", None, plan=other))
     assert (found.valid, [failure.change for failure in found.failures]) == ("unknown", ["not run"])
     assert "Gone" not in table(found)
@@ -75,8 +74,8 @@ def test_a_failure_that_is_gone_says_how_likely_that_is_by_chance(tmp_path: Path
     assert found.valid is True
     assert found.failures[0].chance == pytest.approx(0.5)
     assert "1 of 2 runs, none of 2 in the other night; by chance: 50%" in table(found)
-    assert all_in_one(0, 10, 10) == 1.0
-    assert all_in_one(1000, 1000, 100_000) == 0.0
+    assert failure_p_value(0, 10, 10) == 1.0
+    assert failure_p_value(1000, 1000, 100_000) == 0.0
 
 
 def test_what_the_plan_expects_to_break_is_no_step_back(tmp_path: Path) -> None:

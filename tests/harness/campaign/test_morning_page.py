@@ -12,12 +12,11 @@ from playwright.sync_api import Browser, Page, expect
 
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign import report
-from onethrone.harness.campaign.coverage import Coverage, CoverageStretch, Lengths
+from onethrone.harness.campaign.coverage import Coverage, Histogram, SlowElection
 from onethrone.harness.campaign.journal import CampaignJournal, Job
-from onethrone.harness.campaign.outcome import CountedOutcome, Failure, Trouble
+from onethrone.harness.campaign.outcome import Failure, JobOutcome, JobProblem, Signature
 from onethrone.harness.campaign.plan import PLAN, SIMULATOR, CampaignPlan
-from onethrone.harness.campaign.signature import Signature
-from onethrone.harness.campaign.tally import Counted
+from onethrone.harness.campaign.totals import RunCounts
 
 pytestmark = pytest.mark.browser
 
@@ -26,8 +25,8 @@ REAL = Signature("unique-leader", "two-leaders", "onethrone")
 PLANTED = Signature("epochs", "epoch-decreased", "onethrone", "forgets-epoch")
 
 
-def lengths(*ms: float) -> Lengths:
-    found = Lengths()
+def lengths(*ms: float) -> Histogram:
+    found = Histogram()
     for one in ms:
         found.take(one)
     return found
@@ -42,14 +41,14 @@ class Told:
         (folder / PLAN).write_text(CampaignPlan(name="night").to_toml(), encoding="utf-8")
         self.journal.write("session", pid=1, length_s=28800)
 
-    def job(self, id_: str, found: CountedOutcome, *, bug: str = "", canary: bool = False, seeds: int = 1) -> None:
+    def job(self, id_: str, found: JobOutcome, *, bug: str = "", canary: bool = False, seeds: int = 1) -> None:
         kind = "hosts" if id_.startswith("h") else "simulate"
         place = "lab:5" if kind == "hosts" else SIMULATOR
         job = Job(id_, kind, place, "plain", 5, "all", 7, seeds, "onethrone", bug, canary)
         (self.folder / "runs" / id_).mkdir(parents=True)
         outcomes.save(found, self.folder / "runs" / id_)
         self.journal.write("plan", job=msgspec.to_builtins(job))
-        runs = Counted(
+        runs = RunCounts(
             found.valid,
             found.invalid,
             found.unknown,
@@ -70,8 +69,8 @@ class Told:
         self.journal.write("count", id=job.id, said=said)
 
 
-def failed(signature: Signature, message: str, folder: str) -> CountedOutcome:
-    found = CountedOutcome(invalid=1, seconds=60.0, folder=folder, summary=f"Invalid: {message}")
+def failed(signature: Signature, message: str, folder: str) -> JobOutcome:
+    found = JobOutcome(invalid=1, seconds=60.0, folder=folder, summary=f"Invalid: {message}")
     found.failed(Failure(signature, message, 7, 12.5, ["convergence"], folder))
     return found
 
@@ -80,8 +79,8 @@ def failed(signature: Signature, message: str, folder: str) -> CountedOutcome:
 def night(tmp_path: Path) -> Told:
     """A night with a real failure, a planted one, a harness that failed, and what hosts said in it."""
     told = Told(tmp_path)
-    told.job("s00001", CountedOutcome(invalid=3, groups={"x": 3}), bug="half-quorum", canary=True)
-    told.job("h00001", CountedOutcome(invalid=1), bug="half-quorum", canary=True)
+    told.job("s00001", JobOutcome(invalid=3, groups={"x": 3}), bug="half-quorum", canary=True)
+    told.job("h00001", JobOutcome(invalid=1), bug="half-quorum", canary=True)
     kept = tmp_path / "runs" / "h00002" / "h00002" / "20261128T000000Z"
     message = f"epoch 7 has two established leaders: n1 and n4 {HOSTILE}"
     told.job("h00002", failed(REAL, message, str(kept.relative_to(tmp_path))))
@@ -94,13 +93,13 @@ def night(tmp_path: Path) -> Told:
         partitions={"isolate": {"clean 4+1, the leader alone": 2}},
         states={"1 leading broadcast, 4 following broadcast | whole": 900},
         elections={"kill": lengths(300, 310, 1200, 4000)},
-        slowest=[CoverageStretch(4000.0, "kill", 12.0, "seed 3")],
+        slowest=[SlowElection(4000.0, "kill", 12.0, "seed 3")],
         epochs=300,
     )
-    told.job("s00003", CountedOutcome(valid=40, coverage=coverage, marks={"round-jump": 3}, seconds=2400.0), seeds=40)
+    told.job("s00003", JobOutcome(valid=40, coverage=coverage, marks={"round-jump": 3}, seconds=2400.0), seeds=40)
     why = f"n2: no connection {HOSTILE}"
-    trouble = Trouble(why, 9, "runs/h00003", "runs/h00003/log")
-    told.job("h00003", CountedOutcome(unknown=1, harness=[trouble]))
+    trouble = JobProblem(why, 9, "runs/h00003", "runs/h00003/log")
+    told.job("h00003", JobOutcome(unknown=1, harness=[trouble]))
     story = f"n3 leads epoch 1; n3 is cut off {HOSTILE}; and unique-leader is broken."
     told.follow("g1", "replay", ok=True, words="replayed")
     told.follow("g1", "shrink", ok=True, story=story, faults=2, faults_before=18, servers=3, folder="", test="")

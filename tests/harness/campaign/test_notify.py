@@ -16,9 +16,9 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import notifier, webhook
-from onethrone.harness.campaign.ledger import Books
 from onethrone.harness.campaign.notifier import Notifier
 from onethrone.harness.campaign.plan import CampaignPlan, Notify
+from onethrone.harness.campaign.state import CampaignState
 from onethrone.harness.campaign.webhook import send, url_of
 from tests.support.campaign_folders import PLAN_OF_ONE, broke, night
 from tests.support.campaigns import until
@@ -150,7 +150,9 @@ def test_a_server_that_never_answers_does_not_hold_the_campaign_up(
     said: list[str] = []
     with silent() as url:
         plan = planned(url)
-        books = Books(night(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan), plan, said.append)
+        books = CampaignState(
+            night(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan), plan, said.append
+        )
         telling = Notifier(books, said.append)
         telling.look()
         assert said == [], "it was begun, and nobody waited"
@@ -170,7 +172,7 @@ def test_the_first_failure_is_announced_once_also_after_a_restart(tmp_path: Path
         plan = planned(server.url)
         folder = night(tmp_path / "n", broke("epoch-decreased", "n1's epoch fell"), plan=plan)
         for _ in range(2):
-            books = Books(folder, plan, print)
+            books = CampaignState(folder, plan, print)
             telling = Notifier(books, print)
             telling.look()
             telling.finish()

@@ -20,16 +20,24 @@ from hypothesis import strategies as st
 
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import coverage, figures, follow, host_run, journal, signature, tally, watch
+from onethrone.harness.campaign import coverage, deadlines, follow_up, host_run, journal, metrics, outcome, totals
 from onethrone.harness.campaign import outcome as outcomes
-from onethrone.harness.campaign.child import Child, alive, end_orphans
+from onethrone.harness.campaign.child import Child, alive, stop_orphans
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.coverage import Coverage, Lengths
+from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.journal import CampaignJournal, Job
-from onethrone.harness.campaign.ledger import Books
-from onethrone.harness.campaign.outcome import CountedOutcome
-from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan, InSimulator, OnHosts, Retention, Setting
-from onethrone.harness.campaign.tally import Tally, add_up
+from onethrone.harness.campaign.outcome import JobOutcome
+from onethrone.harness.campaign.plan import (
+    HOSTS,
+    SIMULATOR,
+    CampaignPlan,
+    HostsSection,
+    Retention,
+    SimulatorSection,
+    Target,
+)
+from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.campaign.totals import Totals, read_totals
 from onethrone.harness.common.terminal import printable
 from tests.checker.story import Story, cut
 from tests.support.campaign_folders import run_of
@@ -109,7 +117,7 @@ def test_a_word_that_fitted_nobody_is_counted_apart(tmp_path: Path) -> None:
 
 def test_what_was_never_reached_is_listed() -> None:
     found = Coverage(faults={"kill": {"leader": 3}}, victims={"kill": {"LOOKING": 1}})
-    never = coverage.never(found, ["kill", "partition"])
+    never = coverage.unreached(found, ["kill", "partition"])
     assert "kill of leader" not in never["faults"]
     assert "kill of all" in never["faults"]
     assert "kill while LOOKING" not in never["victims"]
@@ -142,7 +150,7 @@ def test_parts_of_the_links_are_those_of_a_naive_search(drops: set[tuple[str, st
 
 @given(st.lists(st.floats(1, 1e6), min_size=1, max_size=60), st.floats(0.01, 1))
 def test_a_quantile_of_the_histogram_is_near_the_true_one_and_histograms_add_up(ms: list[float], share: float) -> None:
-    whole, one, other = Lengths(), Lengths(), Lengths()
+    whole, one, other = Histogram(), Histogram(), Histogram()
     for n, length in enumerate(ms):
         whole.take(length)
         (one if n % 2 else other).take(length)
@@ -157,20 +165,20 @@ def test_a_quantile_of_the_histogram_is_near_the_true_one_and_histograms_add_up(
 
 
 def test_failures_are_the_same_if_their_codes_are_whatever_their_words() -> None:
-    def key(history: str, setting: Setting) -> str:
+    def key(history: str, setting: Target) -> str:
         verdict = check(HISTORIES / f"{history}.jsonl")
         assert verdict.violations
         return outcomes.failure_of(verdict, setting, "", 1).signature.key
 
-    plain = Setting()
+    plain = Target()
     assert key("bad-two-leaders-in-one-epoch", plain) == "unique-leader|two-leaders|onethrone|"
-    others = [Setting(system="etcd"), Setting(expect="violation")]
+    others = [Target(system="etcd"), Target(expect="violation")]
     assert len({key("bad-acknowledged-value-lost", setting) for setting in (plain, *others)}) == 3
 
 
 def test_a_planted_bug_is_never_taken_for_a_failure_of_the_correct_server() -> None:
-    real = signature.Signature("epochs", "x", "onethrone")
-    assert real.key != signature.Signature("epochs", "x", "onethrone", "forgets-epoch").key
+    real = outcome.Signature("epochs", "x", "onethrone")
+    assert real.key != outcome.Signature("epochs", "x", "onethrone", "forgets-epoch").key
 
 
 # ---- the journal -----------------------------------------------------------------------------------------------------
@@ -193,7 +201,7 @@ def test_a_journal_cut_at_any_byte_is_read_up_to_its_last_whole_line_and_goes_on
         (tmp_path / journal.FILE).write_bytes(whole[:at])
         lines = whole[:at].count(b"\n")
         assert len(list(journal.read(tmp_path))) == lines
-        add_up(tmp_path)
+        read_totals(tmp_path)
         again = CampaignJournal(tmp_path)
         again.write("over", why="x")
         again.close()
@@ -206,7 +214,7 @@ def test_a_run_that_is_counted_twice_is_an_error_that_names_the_line(tmp_path: P
     write_run(books, run_of(1), valid=1)
     books.write("count", id="h00001", runs={"valid": 1})
     with pytest.raises(UsageError, match=r"campaign\.jsonl:5"):
-        add_up(tmp_path)
+        read_totals(tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -235,7 +243,7 @@ def test_a_damaged_journal_is_refused_in_words_with_the_line_and_what_to_do(
     with (tmp_path / journal.FILE).open("ab") as file:
         file.write(line.encode("latin-1") + b"\n")
     with pytest.raises(UsageError) as caught:
-        add_up(tmp_path)
+        read_totals(tmp_path)
     message = str(caught.value)
     assert message.startswith(f"{tmp_path / journal.FILE}:4: ")
     assert reason in message
@@ -244,7 +252,7 @@ def test_a_damaged_journal_is_refused_in_words_with_the_line_and_what_to_do(
 
 
 def test_only_the_time_that_controllers_were_at_it_counts() -> None:
-    found = Tally()
+    found = Totals()
     for at, what in ((0.0, "session"), (40.0, "alive"), (60.0, "alive"), (5000.0, "session"), (5030.0, "alive")):
         found.feed({"at": at, "what": what, "rss_mb": 40.0, "free_mb": 1})
     assert found.active_s == 90.0
@@ -255,7 +263,7 @@ def test_only_the_time_that_controllers_were_at_it_counts() -> None:
 
 def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tmp_path: Path) -> None:
     plan = msgspec.structs.replace(CampaignPlan(), retention=Retention(passing=4))
-    books = Books(tmp_path, plan, lambda text: None)
+    books = CampaignState(tmp_path, plan, lambda text: None)
     for number in range(1, 33):
         job = run_of(number)
         run = tmp_path / "runs" / job.id / job.id / f"20261128T0000{number:02}Z"
@@ -263,7 +271,7 @@ def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tm
         (run / "history.jsonl.gz").write_bytes(b"x" * 100)
         books.note("plan", job=msgspec.to_builtins(job))
         failing = number % 8 == 0
-        found = CountedOutcome(bytes=100, folder=str(run.relative_to(tmp_path)))
+        found = JobOutcome(bytes=100, folder=str(run.relative_to(tmp_path)))
         found.judged(not failing)
         books.count(job, found)
     kept = sorted(int(path.name[1:]) for path in (tmp_path / "runs").iterdir() if list(path.glob("*/*")))
@@ -272,8 +280,8 @@ def test_passing_runs_that_stay_are_spread_and_failing_ones_are_never_removed(tm
     assert failing_ones == [8, 16, 24, 32]
     assert len(passing) == 4
     assert passing[0] < 16 < passing[-1]
-    assert add_up(tmp_path).total.bytes == 800
-    assert [int(name[1:]) for name in add_up(tmp_path).passing] == passing
+    assert read_totals(tmp_path).total.bytes == 800
+    assert [int(name[1:]) for name in read_totals(tmp_path).passing] == passing
 
 
 def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> None:
@@ -283,8 +291,8 @@ def test_a_passing_run_is_made_small_and_can_still_be_judged(tmp_path: Path) -> 
         (tmp_path / name).write_text(name)
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "journal.jsonl").write_text("much")
-    host_run.thin(tmp_path)
-    assert sorted(path.name for path in tmp_path.iterdir()) == sorted(host_run.THINNED)
+    host_run.compact(tmp_path)
+    assert sorted(path.name for path in tmp_path.iterdir()) == sorted(host_run.COMPACT_FILES)
     assert gzip.decompress((tmp_path / "history.jsonl.gz").read_bytes()) == history
 
 
@@ -312,7 +320,7 @@ def test_a_campaign_that_is_resumed_ends_its_own_workers_and_no_others(tmp_path:
         workers.append(Child(["command", "serve", "--port", "0", "--results", str(folder / "runs")], folder, end_s=0))
     try:
         until(lambda: all(alive(folder) for folder in folders), "both have their command lines")
-        assert end_orphans(folders[0], end_s=0) == 1
+        assert stop_orphans(folders[0], end_s=0) == 1
         assert until(workers[0].poll, "it is gone") == -signal.SIGKILL
         assert alive(folders[1]) == [workers[1].pid]
     finally:
@@ -321,23 +329,25 @@ def test_a_campaign_that_is_resumed_ends_its_own_workers_and_no_others(tmp_path:
 
 
 def test_a_large_count_reaches_the_terminal_as_it_is() -> None:
-    assert printable(tally.number(2800, "run")) == "2,800 runs"
+    assert printable(totals.quantity(2800, "run")) == "2,800 runs"
 
 
 def test_a_child_that_was_killed_is_said_to_be_and_what_it_logged_last_is_no_reason(tmp_path: Path) -> None:
     (tmp_path / "log").write_text("1.00s  calm\n9.25s  storm: faults overlap\n")
-    assert follow.ending(1, tmp_path) == "9.25s  storm: faults overlap"
+    assert follow_up.exit_reason(1, tmp_path) == "9.25s  storm: faults overlap"
     (tmp_path / "out").write_text('{"error": "hosts: n1: gone\\n  Start it."}')
-    assert follow.ending(-9, tmp_path) == "its process was killed by SIGKILL"
-    assert follow.ending(-40, tmp_path) == "its process was killed by signal 40"
-    assert follow.ending(255, tmp_path) == "hosts: n1: gone"
-    assert follow.ending(3, tmp_path / "nothing") == "its process ended with code 3"
+    assert follow_up.exit_reason(-9, tmp_path) == "its process was killed by SIGKILL"
+    assert follow_up.exit_reason(-40, tmp_path) == "its process was killed by signal 40"
+    assert follow_up.exit_reason(255, tmp_path) == "hosts: n1: gone"
+    assert follow_up.exit_reason(3, tmp_path / "nothing") == "its process ended with code 3"
 
 
 @pytest.mark.parametrize("why", ["", "the schedule took longer than 80 s"])
 def test_after_a_run_was_killed_its_hosts_have_two_leases_to_put_themselves_right(why: str, tmp_path: Path) -> None:
     """Whoever killed it: the campaign, the kernel for want of memory, or a person."""
-    plan = CampaignPlan(hosts=OnHosts(ensembles=("n1,n2,n3",)), simulator=InSimulator(processes=0), lease_s=30.0)
+    plan = CampaignPlan(
+        hosts=HostsSection(ensembles=("n1,n2,n3",)), simulator=SimulatorSection(processes=0), lease_s=30.0
+    )
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     place = controller.places[0]
@@ -356,7 +366,7 @@ def test_signals_that_come_together_end_a_run_in_order_and_a_later_one_kills_it(
     at_once: Sequence[signal.Signals], tmp_path: Path
 ) -> None:
     """As when a login session ends."""
-    plan = CampaignPlan(hosts=OnHosts(ensembles=("n1,n2,n3",)), simulator=InSimulator(processes=0))
+    plan = CampaignPlan(hosts=HostsSection(ensembles=("n1,n2,n3",)), simulator=SimulatorSection(processes=0))
     (tmp_path / "campaign.toml").write_text(plan.to_toml())
     controller = Controller(tmp_path, plan, 60.0, lambda _: None)
     place = controller.places[0]
@@ -390,7 +400,7 @@ def test_the_phases_of_a_run_are_seen_in_its_history_however_it_is_cut_into_writ
     run = tmp_path / "h1" / "20261128T000000Z"
     run.mkdir(parents=True)
     child = Allowed()
-    watching = watch.RunWatch(tmp_path, CampaignPlan(), 60, child)  # type: ignore[arg-type]
+    watching = deadlines.RunDeadlines(tmp_path, CampaignPlan(), 60, child)  # type: ignore[arg-type]
     lines = [
         {"index": n, "time": n, "process": "controller", "type": "info", "f": f, "value": value}
         for n, (f, value) in enumerate(
@@ -421,29 +431,27 @@ def test_what_runs_left_is_added_up_once_and_again_from_the_start_when_the_sum_i
         job = run_of(number, "simulate")
         folder = tmp_path / "runs" / job.id
         folder.mkdir(parents=True)
-        outcomes.save(
-            CountedOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}}, states={"x": 1})), folder
-        )
+        outcomes.save(JobOutcome(valid=1, coverage=Coverage(faults={"kill": {"leader": 2}}, states={"x": 1})), folder)
         write_run(books, job, valid=1)
-        once = figures.read(tmp_path).sum
+        once = metrics.read(tmp_path).sum
         assert once.coverage[SIMULATOR].faults == {"kill": {"leader": 2 * number}}
-    assert figures.read(tmp_path).sum == once
-    (tmp_path / figures.SUM).write_text("{")
-    assert figures.read(tmp_path).sum == once
+    assert metrics.read(tmp_path).sum == once
+    (tmp_path / metrics.CACHE).write_text("{")
+    assert metrics.read(tmp_path).sum == once
     assert once.coverage[HOSTS] == Coverage()
 
 
 def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_setting(tmp_path: Path) -> None:
-    from onethrone.harness.campaign import batch, figures, plan, report
+    from onethrone.harness.campaign import batch, metrics, plan, report
     from onethrone.harness.campaign.journal import Job
-    from onethrone.harness.campaign.tally import Tally
+    from onethrone.harness.campaign.totals import Totals
     from onethrone.harness.simulator.run import simulate
     from onethrone.harness.simulator.source_run import load_source_run
 
     kills = plan.CampaignPlan(name="night", mixes={"kills": ("kill",)})
     job = Job("s00001", "simulate", plan.SIMULATOR, "plain", 3, "kills", 68, system="onethrone")
     found = batch._Batch(kills, job, tmp_path, tmp_path, {}).next(68)
-    total = figures.Night(Tally(), figures.Sum(), [], [])
+    total = metrics.CampaignMetrics(Totals(), metrics.Aggregate(), [], [])
     total.sum.coverage[plan.SIMULATOR].add(found.coverage)
     row = report.build(tmp_path, kills, total)["slowest"][0]
     folder = tmp_path / "slowest" / "68"
@@ -453,4 +461,4 @@ def test_a_slow_simulated_run_has_a_command_that_repeats_it_with_its_mix_and_set
     run = simulate(
         68, servers=again.servers, schedule=again.schedule, settings=again.settings, parameters=again.parameters
     )
-    assert batch.covered(run.ops, job, 68) == found.coverage
+    assert batch.coverage_of(run.ops, job, 68) == found.coverage

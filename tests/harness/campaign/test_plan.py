@@ -10,7 +10,7 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign.plan import SIMULATOR, CampaignPlan, hosts_of, load, run_lengths_s, run_plan, seconds_of
-from onethrone.harness.campaign.rotation import deal, deck
+from onethrone.harness.campaign.rotation import combinations, nth_combination
 from onethrone.harness.campaign.template import TEMPLATE
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import system_of, time_limit_s
@@ -190,14 +190,14 @@ def test_a_length_of_time_has_a_unit(text: str, seconds: float) -> None:
 def test_every_combination_is_dealt_once_before_any_comes_twice_and_shares_are_kept(tmp_path: Path) -> None:
     text = "seed = 7\n[[settings]]\nname = 'a'\nshare = 2\n[[settings]]\nname = 'b'\nservers = [3]\nmixes = ['time']\n"
     plan = load(write(tmp_path, text))
-    cards = deck(plan, "lab:5")
+    cards = combinations(plan, "lab:5")
     assert len(cards) == 2 * 2 * 4 + 1
     for rounds in range(3):
-        dealt = [deal(plan, "lab:5", rounds * len(cards) + n) for n in range(len(cards))]
+        dealt = [nth_combination(plan, "lab:5", rounds * len(cards) + n) for n in range(len(cards))]
         assert Counter(dealt) == Counter(cards)
         assert dealt != list(cards)  # shuffled
-    assert {card.servers for card in deck(plan, "lab:4")} == {3}
-    assert {card.servers for card in deck(plan, SIMULATOR)} == {3, 5}
+    assert {card.servers for card in combinations(plan, "lab:4")} == {3}
+    assert {card.servers for card in combinations(plan, SIMULATOR)} == {3, 5}
 
 
 def test_a_run_on_hosts_gets_a_complete_plan_of_its_own(tmp_path: Path) -> None:

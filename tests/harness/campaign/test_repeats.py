@@ -14,10 +14,10 @@ import pytest
 from onethrone.harness.campaign import coverage, host_run, markdown, report
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.journal import SPEC, Job, WorkSpec
-from onethrone.harness.campaign.ledger import Books
-from onethrone.harness.campaign.outcome import CountedOutcome
-from onethrone.harness.campaign.tally import DONE
+from onethrone.harness.campaign.journal import SPEC, Job, JobSpec
+from onethrone.harness.campaign.outcome import JobOutcome
+from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.campaign.verdict import decide
 from tests.support.campaign_folders import PLAN_OF_ONE, night
 from tests.support.paths import HISTORIES
@@ -34,19 +34,19 @@ HINDERED = history(hindered={"n1": "its port is closed"})
 
 
 @pytest.fixture
-def books(tmp_path: Path) -> Iterator[Books]:
+def books(tmp_path: Path) -> Iterator[CampaignState]:
     """Of a night whose canary was found."""
-    opened = Books(night(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
+    opened = CampaignState(night(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
     yield opened
     opened.close()
 
 
-def judged(books: Books, job: Job, text: str = "", how: str = "whole", **printed: Any) -> CountedOutcome:
+def judged(books: CampaignState, job: Job, text: str = "", how: str = "whole", **printed: Any) -> JobOutcome:
     """Judges and counts a run that left this history, and printed this."""
     folder = books.folder / "runs" / job.id
     run = folder / job.id / "20261201T210000Z"
     run.mkdir(parents=True)
-    (folder / SPEC).write_bytes(msgspec.json.encode(WorkSpec(job)))
+    (folder / SPEC).write_bytes(msgspec.json.encode(JobSpec(job)))
     (folder / "out").write_text(json.dumps(printed))
     if text:
         (run / "history.jsonl").write_text(text)
@@ -58,7 +58,7 @@ def judged(books: Books, job: Job, text: str = "", how: str = "whole", **printed
     return found
 
 
-def first_run(books: Books) -> Job:
+def first_run(books: CampaignState) -> Job:
     return books.next_run("hosts", "lab:3").job
 
 
@@ -79,7 +79,7 @@ def first_run(books: Books) -> Job:
     ids=lambda value: value if isinstance(value, str) and len(value) < 9 else "",
 )
 def test_only_a_run_that_its_hosts_made_unknown_is_repeated(
-    books: Books, text: str, how: str, printed: dict[str, Any], repeats: int
+    books: CampaignState, text: str, how: str, printed: dict[str, Any], repeats: int
 ) -> None:
     judged(books, first_run(books), text, how, **printed)
     assert sum(bool(each.job.repeats) for each in books.waiting) == repeats
@@ -91,7 +91,7 @@ def test_only_a_run_that_its_hosts_made_unknown_is_repeated(
     ids=["valid", "unknown", "invalid"],
 )
 def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
-    books: Books, text: str, valid: object, word: str, tag: str | None
+    books: CampaignState, text: str, valid: object, word: str, tag: str | None
 ) -> None:
     first = first_run(books)
     judged(books, first, HINDERED)
@@ -110,14 +110,14 @@ def test_the_repeat_has_the_same_seed_and_counts_and_both_runs_are_listed(
     cases = ET.parse(books.folder / "junit.xml").findall("testsuite[@name='hosts']/testcase")
     assert [next((child.tag for child in case), None) for case in cases] == ["skipped", tag]
     assert f"repeats {first.id}" in (books.folder / "report.html").read_text()
-    assert f"{repeat.id} repeated it, and is {word}" in markdown.of_night(books.folder)
+    assert f"{repeat.id} repeated it, and is {word}" in markdown.of_campaign(books.folder)
 
 
 @pytest.mark.parametrize("killed", ["before it was planned", "before it began", "while it ran"])
 def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
     tmp_path: Path, killed: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    books = Books(night(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
+    books = CampaignState(night(tmp_path / "night"), PLAN_OF_ONE, lambda _: None)
     first = first_run(books)
     if killed == "before it was planned":
         monkeypatch.setattr(books, "plan_repeats", lambda: None)
@@ -129,7 +129,7 @@ def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
     controller = Controller(books.folder, PLAN_OF_ONE, 0.0, lambda _: None)
     try:
         controller._take_up()
-        controller._halt(DONE)
+        controller._halt(TIME_UP)
         (repeat,) = controller.books.waiting
         assert (repeat.job.repeats, repeat.job.seed) == (first.id, first.seed)
         assert controller._follow_ups_left()
@@ -140,7 +140,7 @@ def test_a_resumed_campaign_makes_the_repeat_even_if_its_time_is_up(
 
 
 def test_coverage_that_cannot_be_counted_does_not_cost_the_verdict(
-    books: Books, monkeypatch: pytest.MonkeyPatch
+    books: CampaignState, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(coverage, "read_history", lambda _: 1 / 0)
     found = judged(books, first_run(books), BROKEN)

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import HarnessError, HostError
-from onethrone.harness.campaign import places
+from onethrone.harness.campaign import host_check
 from onethrone.harness.campaign.controller import Controller
-from onethrone.harness.campaign.ledger import Books
-from onethrone.harness.campaign.tally import Tally
+from onethrone.harness.campaign.state import CampaignState
+from onethrone.harness.campaign.totals import Totals
 from tests.support.campaign_folders import PLAN_OF_ONE, night
 from tests.support.outputs import command
 
@@ -24,12 +24,12 @@ def test_an_unusable_place_is_reported_before_the_night_goes_on(
     def cluster(*_: object) -> None:
         raise error
 
-    def run(session: Controller) -> Tally:
+    def run(session: Controller) -> Totals:
         before.append(capsys.readouterr().err)
         session.books.close()
         return session.books.tally
 
-    monkeypatch.setattr(places, "cluster", cluster)
+    monkeypatch.setattr(host_check, "cluster", cluster)
     monkeypatch.setattr(Controller, "run", run)
     command(capsys, "campaign", "--resume", night(tmp_path / "night" / "one", None), "--quiet")
     (said,) = before
@@ -41,9 +41,9 @@ def test_the_hosts_of_a_campaign_that_still_runs_are_left_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     checked: list[object] = []
-    monkeypatch.setattr(places, "check", lambda plan, _: checked.append(plan))
+    monkeypatch.setattr(host_check, "check", lambda plan, _: checked.append(plan))
     folder = night(tmp_path / "night" / "one", None)
-    other = Books(folder, PLAN_OF_ONE, print)
+    other = CampaignState(folder, PLAN_OF_ONE, print)
     code, _, _ = command(capsys, "campaign", "--resume", folder)
     other.close()
     assert (code, checked) == (254, [])

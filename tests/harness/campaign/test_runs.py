@@ -18,7 +18,7 @@ import pytest
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.plan import load
-from onethrone.harness.campaign.tally import DONE
+from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.cli.campaign import _begin
 from onethrone.harness.cli.onethrone import main
 from tests.support.campaigns import (
@@ -130,7 +130,7 @@ def test_a_campaign_that_is_killed_before_its_first_session_can_be_read_and_resu
     campaign = folder_of(tmp_path / "results")
     assert tally(campaign).sessions == 0
     onethrone("campaign", "--resume", campaign, "--for", "1s")
-    assert (tally(campaign).sessions, tally(campaign).over) == (1, DONE)
+    assert (tally(campaign).sessions, tally(campaign).over) == (1, TIME_UP)
 
 
 # ---- it is killed --------------------------------------------------------------------------------------------------
@@ -311,7 +311,7 @@ def test_a_campaign_goes_on_in_one_controller_only_and_when_its_time_is_over_it_
     ended = onethrone("campaign", "--resume", campaign, "--for", "1s", "--json", "--quiet", code=0)
     result = json.loads(ended.stdout)
     assert result["valid"] is True
-    assert result["over"] == DONE
+    assert result["over"] == TIME_UP
     assert ended.stderr == ""
 
 

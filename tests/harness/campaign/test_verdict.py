@@ -11,15 +11,14 @@ import msgspec
 import pytest
 
 from onethrone.checker.reported_errors import ReportedError
-from onethrone.harness.campaign import places
+from onethrone.harness.campaign import host_check
 from onethrone.harness.campaign.controller import Controller
 from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.outcome import CountedOutcome, Failure
+from onethrone.harness.campaign.outcome import Failure, JobOutcome, Signature
 from onethrone.harness.campaign.outcome import save as save_outcome
-from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, InSimulator, OnHosts, Setting, load
+from onethrone.harness.campaign.plan import VIOLATION, CampaignPlan, HostsSection, SimulatorSection, Target, load
 from onethrone.harness.campaign.report import write as write_report
-from onethrone.harness.campaign.signature import Signature
-from onethrone.harness.campaign.tally import DONE, Tally, add_up
+from onethrone.harness.campaign.totals import TIME_UP, Totals, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.plan.schema import EnsemblePlan
 from tests.support.campaign_folders import run_of
@@ -27,13 +26,13 @@ from tests.support.outputs import VALID, command, pages_say
 
 Entries = list[tuple[str, dict[str, Any]]]
 
-ON_HOSTS = CampaignPlan(hosts=OnHosts(ensembles=("lab:3",)), simulator=InSimulator(processes=0))
+ON_HOSTS = CampaignPlan(hosts=HostsSection(ensembles=("lab:3",)), simulator=SimulatorSection(processes=0))
 """A plan of one place, which `run_of` runs at."""
 BEGUN: Entries = [("session", {"pid": 1, "length_s": 9})]
 
 
-def feed(*entries: tuple[str, dict[str, Any]]) -> Tally:
-    found = Tally()
+def feed(*entries: tuple[str, dict[str, Any]]) -> Totals:
+    found = Totals()
     for at, (what, about) in enumerate(entries, 1):
         found.feed({"at": float(at), "what": what, **about})
     return found
@@ -43,7 +42,7 @@ def counted(job: Job, **runs: Any) -> Entries:
     return [("plan", {"job": msgspec.to_builtins(job)}), ("count", {"id": job.id, "runs": runs})]
 
 
-def over(why: str = DONE) -> Entries:
+def over(why: str = TIME_UP) -> Entries:
     return [("over", {"why": why})]
 
 
@@ -90,7 +89,7 @@ def test_broken_safety_is_listed_before_broken_liveness_however_often_each_came(
 
 
 def test_a_place_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_unknown() -> None:
-    two = msgspec.structs.replace(ON_HOSTS, hosts=OnHosts(ensembles=("lab:3", "n1,n2,n3")))
+    two = msgspec.structs.replace(ON_HOSTS, hosts=HostsSection(ensembles=("lab:3", "n1,n2,n3")))
     failed = run_of(7)
     failed.place = "n1,n2,n3"
     found = verdict(CANARY, PASSED, over(), plan=two)
@@ -103,7 +102,7 @@ def test_a_place_that_the_plan_names_and_that_gave_no_run_makes_the_campaign_unk
 
 def test_a_night_in_which_only_the_simulator_ran_is_unknown_where_the_plan_names_hosts() -> None:
     """The expired key at 22:00: every canary on hosts fails, and so no run on hosts is ever begun."""
-    both = msgspec.structs.replace(ON_HOSTS, simulator=InSimulator(processes=1))
+    both = msgspec.structs.replace(ON_HOSTS, simulator=SimulatorSection(processes=1))
     canary_on_hosts = counted(run_of(1, canary=True, bug="half-quorum"), unknown=1, harness=1)
     simulated_canary = counted(run_of(1, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
     simulated = counted(run_of(2, "simulate", seeds=180), valid=180)
@@ -115,7 +114,7 @@ def test_a_night_in_which_only_the_simulator_ran_is_unknown_where_the_plan_names
 
 
 def test_a_canary_that_was_found_is_no_run_of_its_place() -> None:
-    both = msgspec.structs.replace(ON_HOSTS, simulator=InSimulator(processes=1))
+    both = msgspec.structs.replace(ON_HOSTS, simulator=SimulatorSection(processes=1))
     simulated_canary = counted(run_of(3, "simulate", canary=True, bug="half-quorum", seeds=3), invalid=3)
     simulated = counted(run_of(2, "simulate", seeds=180), valid=180)
     found = verdict(CANARY, simulated_canary, simulated, over(), plan=both)
@@ -124,8 +123,8 @@ def test_a_canary_that_was_found_is_no_run_of_its_place() -> None:
 
 
 def test_a_setting_that_never_ran_is_in_doubt_whether_or_not_it_plants_a_bug() -> None:
-    for other in (Setting(name="other"), Setting(name="other", ensemble=EnsemblePlan(bug="half-quorum"))):
-        found = verdict(CANARY, PASSED, over(), plan=msgspec.structs.replace(ON_HOSTS, settings=(Setting(), other)))
+    for other in (Target(name="other"), Target(name="other", ensemble=EnsemblePlan(bug="half-quorum"))):
+        found = verdict(CANARY, PASSED, over(), plan=msgspec.structs.replace(ON_HOSTS, settings=(Target(), other)))
         assert (found.valid, found.doubts) == ("unknown", ("setting 'other' gave no run",))
 
 
@@ -136,7 +135,7 @@ def test_a_canary_that_was_not_found_is_named() -> None:
 
 
 def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_was_not_found_unknown() -> None:
-    planted = msgspec.structs.replace(ON_HOSTS, settings=(Setting(), Setting(name="planted", expect=VIOLATION)))
+    planted = msgspec.structs.replace(ON_HOSTS, settings=(Target(), Target(name="planted", expect=VIOLATION)))
     job = run_of(8, bug="half-quorum")
     job.setting = "planted"
     found = verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=planted)
@@ -144,7 +143,7 @@ def test_a_planted_bug_that_was_expected_makes_the_campaign_valid_and_one_that_w
     assert "1 run that had to break one" in found.sentence
     assert verdict(CANARY, PASSED, counted(job, valid=1), over(), plan=planted).valid == "unknown"
     assert verdict(CANARY, PASSED, over(), plan=planted).valid == "unknown"  # it never ran
-    unexpected = msgspec.structs.replace(ON_HOSTS, settings=(Setting(), Setting(name="planted")))
+    unexpected = msgspec.structs.replace(ON_HOSTS, settings=(Target(), Target(name="planted")))
     assert verdict(CANARY, PASSED, counted(job, invalid=1), over(), plan=unexpected).valid is False
     assert verdict(CANARY, counted(job, invalid=1), BROKEN, over(), plan=planted).valid is False
 
@@ -190,7 +189,7 @@ OF_PLANS: dict[str, tuple[str, Entries, Any, str]] = {
 Says = Callable[[Any, list[Entries], str], str]
 
 
-def forged(session: Controller, entries: list[Entries]) -> Tally:
+def forged(session: Controller, entries: list[Entries]) -> Totals:
     """A session in which this happened."""
     for what, about in [*BEGUN, *(entry for group in entries for entry in group)]:
         session.books.note(what, **about)
@@ -199,7 +198,7 @@ def forged(session: Controller, entries: list[Entries]) -> Tally:
             folder.mkdir()
             runs = {key: n for key, n in about["runs"].items() if key not in ("harness", "complained")}
             complaints = [COMPLAINT] if "complained" in about["runs"] else []
-            save_outcome(CountedOutcome(**runs, complaints=complaints), folder)
+            save_outcome(JobOutcome(**runs, complaints=complaints), folder)
     session.books.close()
     write_report(session.folder)
     return session.books.tally
@@ -210,13 +209,13 @@ def every_output_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: p
     """Runs `onethrone campaign` on a plan, with forged entries.  Returns the sentence that every output has."""
 
     def says(valid: Any, entries: list[Entries], plan: str) -> str:
-        monkeypatch.setattr(places, "check", lambda *_: None)
+        monkeypatch.setattr(host_check, "check", lambda *_: None)
         monkeypatch.setattr(Controller, "run", lambda session: forged(session, entries))
         file = tmp_path / "night.toml"
         file.write_text(plan, encoding="utf-8")
         code, out, _ = command(capsys, "campaign", file, "--results", tmp_path)
         folder = (tmp_path / "latest").resolve()
-        found = decide(load(file), add_up(folder))
+        found = decide(load(file), read_totals(folder))
         assert (found.valid, VALID[found.word], code) == (valid, valid, {True: 0, False: 1, "unknown": 2}[valid])
         assert out.splitlines() == [found.sentence, str(folder / "report.html")]
         assert out.startswith(f"{found.word.capitalize()}: ")

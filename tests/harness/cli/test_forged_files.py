@@ -12,7 +12,7 @@ import pytest
 from onethrone.harness.campaign import report
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.serve import pages
-from onethrone.harness.serve.catalogue import Catalogue, Query
+from onethrone.harness.serve.catalog import Catalog, Query
 from onethrone.harness.serve.tree import Tree
 from tests.fuzz.box import STARTED, Corpus
 from tests.fuzz.prepared import prepared
@@ -125,17 +125,17 @@ def test_a_night_during_which_the_clock_went_back_has_a_report() -> None:
 
 def test_the_table_of_runs_survives_a_length_that_overflows() -> None:
     forge(f"failover/{MEASURED}/results.json", r'"length_s": [\d.]+', '"length_s": 1e308')
-    assert b"1-onethrone" in pages.table(Catalogue(Tree(Path.cwd())).rows(), Query(), 1, "", more=False, part=True)
+    assert b"1-onethrone" in pages.table(Catalog(Tree(Path.cwd())).rows(), Query(), 1, "", more=False, part=True)
 
 
 def test_the_page_of_nights_survives_a_median_that_overflows() -> None:
     lengths = '{"count": 1, "median_ms": 1e308, "p95_ms": 1}'
     Path("night/summary.json").write_text('{"valid": true, "without_leader": {"hosts": ' + lengths + "}}")
     tree = Tree(Path.cwd())
-    assert pages.trends(tree, Catalogue(tree).rows())
+    assert pages.trends(tree, Catalog(tree).rows())
 
 
 def test_the_table_of_runs_skips_a_plan_that_takes_quadratic_time() -> None:
     Path(HISTORY).write_text("")
     Path(HISTORY).with_name("plan.toml").write_text(f"ensemble.bug = 'read'\n[a{2000 * '.a'}]")
-    assert not any(row.bug for row in Catalogue(Tree(Path.cwd())).rows())
+    assert not any(row.bug for row in Catalog(Tree(Path.cwd())).rows())

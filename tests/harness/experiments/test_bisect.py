@@ -11,9 +11,9 @@ import pytest
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.bisect import trials
-from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, ReleaseRun, TriedRelease, outcome_of
-from onethrone.harness.experiments.bisect.search import Change, State, chance_of_a_miss, changes, next_to_try
+from onethrone.harness.experiments.bisect import runner
+from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, Release, ReleaseRun, outcome_of
+from onethrone.harness.experiments.bisect.search import Change, State, changes, miss_probability, next_to_try
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.results import verdict_file
 from onethrone.harness.results.folder import create
@@ -65,10 +65,10 @@ def test_releases_that_contradict_each_other_give_no_answer() -> None:
 
 
 def test_a_release_is_the_surer_to_be_good_the_more_often_bad_ones_broke_and_it_held() -> None:
-    assert chance_of_a_miss(0, 0, 0) == 1
-    assert chance_of_a_miss(3, 3, 3) == pytest.approx(1 / 35)
-    assert chance_of_a_miss(10, 10, 3) < chance_of_a_miss(3, 3, 3) < chance_of_a_miss(1, 3, 3)
-    assert chance_of_a_miss(3, 3, 6) < chance_of_a_miss(3, 3, 3)
+    assert miss_probability(0, 0, 0) == 1
+    assert miss_probability(3, 3, 3) == pytest.approx(1 / 35)
+    assert miss_probability(10, 10, 3) < miss_probability(3, 3, 3) < miss_probability(1, 3, 3)
+    assert miss_probability(3, 3, 6) < miss_probability(3, 3, 3)
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ def test_a_run_is_judged_by_one_promise_and_by_what_is_missing_for_all(
 def test_a_release_is_good_if_all_its_runs_held_and_bad_if_one_broke() -> None:
     def state(*outcomes: Outcome, version: str = "1.1") -> State:
         runs = [ReleaseRun(outcome, "", "") for outcome in outcomes]
-        release = TriedRelease(version, runs)
+        release = Release(version, runs)
         about = dict.fromkeys(("onethrone", "began", "source", "system", "promise", "hosts"), "")
         return Bisection(**about, asked=2, releases=[release], failed="1.0", installer=None).state(release)
 
@@ -133,14 +133,14 @@ def test_the_first_good_release_is_named_also_after_a_kill(
         history = BROKEN if version < "0.3.16" else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(tried) == 4)
 
-    monkeypatch.setattr(trials, "carry_out", carry_out)
+    monkeypatch.setattr(runner, "carry_out", carry_out)
     results = ("--results", tmp_path / "results")
     assert onethrone(failed, "--versions", "0.3.11..0.3.17", "--runs", "2", *results) == 255
     assert "go on with: onethrone bisect --resume" in capsys.readouterr().err
     assert onethrone("--resume", "--json", *results) == 0
     found = json.loads(capsys.readouterr().out)
     assert found["answer"]["sentence"] == "pysyncobj 0.3.16 is the first good release: durability breaks up to 0.3.15"
-    assert found["answer"]["sure"] == pytest.approx(1 - chance_of_a_miss(4, 4, 2), abs=1e-3)
+    assert found["answer"]["sure"] == pytest.approx(1 - miss_probability(4, 4, 2), abs=1e-3)
     assert tried == ["0.3.14"] * 2 + ["0.3.17"] * 3 + ["0.3.15"] * 2 + ["0.3.16"] * 2
     assert "0.3.16 is the first good release" in Path(found["report"]).read_text()
 
@@ -184,7 +184,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
         history = BROKEN if ticks[-1] < 300 else HELD
         return RunOutcome(check(history), create(results, plan.name), interrupted=len(ticks) == 4)
 
-    monkeypatch.setattr(trials, "carry_out", carry_out)
+    monkeypatch.setattr(runner, "carry_out", carry_out)
     monkeypatch.chdir(tmp_path)
     command = "echo {version} | tee -a installed; echo tick_ms={version}00"
     assert onethrone(failed, "--system", "onethrone", "--versions", "3,2,1", "--runs", "2", "--install", command) == 255
@@ -206,7 +206,7 @@ def test_a_command_installs_each_version_that_is_tried_and_again_after_a_kill(
 def test_an_install_command_that_fails_is_reported_in_one_sentence(
     failed: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], command: str, says: str
 ) -> None:
-    monkeypatch.setattr("onethrone.harness.experiments.bisect.installer.DEADLINE_S", 2 if "sleep" in command else 60)
+    monkeypatch.setattr("onethrone.harness.experiments.bisect.versions.DEADLINE_S", 2 if "sleep" in command else 60)
     assert (
         onethrone(failed, "--versions", "1,2", "--install", command, "--results", failed / "results", "--quiet") == 254
     )
@@ -218,7 +218,7 @@ def test_an_install_command_that_fails_is_reported_in_one_sentence(
 
 def test_no_change_claims_nothing_about_releases_that_were_not_tried() -> None:
     held = [ReleaseRun("held", "", "")]
-    releases = [TriedRelease("1", held), TriedRelease("2"), TriedRelease("3", held)]
+    releases = [Release("1", held), Release("2"), Release("3", held)]
     found = Bisection(
         onethrone="", began="", source="", system="", promise="votes", hosts="", asked=1, releases=releases
     )

@@ -17,10 +17,10 @@ from onethrone.harness import HarnessError, UsageError
 from onethrone.harness.cli.failover import _asked
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.failover import figures, page, ranks, words
+from onethrone.harness.experiments.failover import metrics, page, ranks, report
 from onethrone.harness.experiments.failover.baseline import Baseline, judge
-from onethrone.harness.experiments.failover.figures import FILE, FailoverRow
-from onethrone.harness.experiments.failover.measuring import Measurement
+from onethrone.harness.experiments.failover.measurement import Measurement
+from onethrone.harness.experiments.failover.metrics import FILE, FailoverRow
 from onethrone.harness.experiments.failover.ranks import greater, least, quantile
 from onethrone.harness.experiments.failover.rounds import Round, rounds_of
 from onethrone.harness.experiments.failover.schedules import run_of
@@ -277,7 +277,7 @@ def simulated(seed: int, tick_ms: int) -> list[Round]:
 
 def test_our_server_with_ticks_longer_by_half_is_worse_and_the_same_server_is_not() -> None:
     def row_of(seed: int, tick_ms: int) -> FailoverRow:
-        return figures.row_of(
+        return metrics.row_of(
             simulated(seed, tick_ms), system="onethrone", title="", settings={}, servers=3, fault="pause"
         )
 
@@ -297,7 +297,7 @@ def test_the_99th_percentile_is_shown_from_200_rounds_on() -> None:
 
 def test_table_and_page_say_what_failed() -> None:
     found = measured(row([1200.0, 1300.0, math.inf]), row([0.0] * 3, "etcd", "one-way"))
-    for text in (words.table(found), re.sub(r"<[^>]+>", " ", page.render(found))):
+    for text in (report.table(found), re.sub(r"<[^>]+>", " ", page.render(found))):
         assert "The longest median time without a leader is 1.25 s: onethrone, kill" in text
         assert "1 round without a leader in time" in text
         assert "leader kept in 3 rounds" in text
@@ -352,7 +352,7 @@ def test_a_run_that_was_killed_is_judged_and_its_violation_makes_the_measurement
     plan = _asked("onethrone", ["pause"], 1, Plan(hosts=HostsPlan(make="lab:3")))
     found = Measurement(tmp_path, plan, Progress(quiet=True)).found()
     assert (found.valid is False, len(found.broken)) == (broken, int(broken))
-    assert words.table(found).startswith("Invalid: 1 run broke a promise.") == broken
+    assert report.table(found).startswith("Invalid: 1 run broke a promise.") == broken
     assert (run / "report.html").is_file()
 
     monkeypatch.setattr(Measurement, "_run", lambda *_: None)  # no run adds a round

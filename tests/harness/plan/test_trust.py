@@ -23,13 +23,13 @@ import tomli_w
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import plan as campaigns
-from onethrone.harness.campaign.tally import add_up
+from onethrone.harness.campaign.totals import read_totals
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.common import origin
 from onethrone.harness.common.toml import hints_of
-from onethrone.harness.experiments.bisect.bisection import Bisection, TriedRelease
-from onethrone.harness.experiments.bisect.installer import Installer
-from onethrone.harness.experiments.failover.figures import Failover
+from onethrone.harness.experiments.bisect.bisection import Bisection, Release
+from onethrone.harness.experiments.bisect.versions import Installer
+from onethrone.harness.experiments.failover.metrics import Failover
 from onethrone.harness.explore import search
 from onethrone.harness.plan import trust
 from onethrone.harness.plan.file import load, save
@@ -305,11 +305,11 @@ def test_a_foreign_campaign_cannot_reach_out_of_its_folder(onethrone: Command) -
     assert not os.listdir("precious")
     edit(folder / journal.FILE, "h00002", "../../precious")
     with pytest.raises(UsageError, match=r"campaign\.jsonl:4"):
-        add_up(folder)
+        read_totals(folder)
 
 
 def test_a_foreign_campaign_needs_your_consent(onethrone: Command) -> None:
-    hosts = campaigns.OnHosts(ensembles=("n1,n2,n3",), allowed=NAMES)
+    hosts = campaigns.HostsSection(ensembles=("n1,n2,n3",), allowed=NAMES)
     folder = night(Path("night"), plan=campaigns.CampaignPlan(hosts=hosts))
     code, output = onethrone("campaign", "--resume", folder, "--trust")
     assert (code, "faults would hit n1, n2 and n3" in output) == (254, True), output
@@ -327,7 +327,7 @@ def test_a_resumed_copy_makes_no_links_around_itself() -> None:
 def test_a_foreign_bisection_runs_its_installer_only_with_trust(onethrone: Command) -> None:
     folder = run_with(system="etcd")
     installer = Installer(f"{TOUCH}; false {{version}}", str(Path.cwd()))
-    releases = [TriedRelease("1"), TriedRelease("2")]
+    releases = [Release("1"), Release("2")]
     found = Bisection(
         onethrone="0", began="", source="", system="etcd", promise="votes", hosts="lab:3", asked=1, releases=releases,
         failed="", installer=installer,

@@ -30,7 +30,7 @@ def test_the_reports_of_a_run_and_of_its_night_name_both_versions(
     run = folder / job.id / "20261127T180000Z"
     run.mkdir(parents=True)
     story.write(run / "history.jsonl")
-    (folder / journal.SPEC).write_bytes(msgspec.json.encode(journal.WorkSpec(job)))
+    (folder / journal.SPEC).write_bytes(msgspec.json.encode(journal.JobSpec(job)))
     host_run.judge(campaign, folder, "whole", "")
     report.write(campaign)
     command(capsys, "report", run)

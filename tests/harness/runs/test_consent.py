@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import places
-from onethrone.harness.campaign.plan import CampaignPlan, OnHosts, hosts_of, with_consent
+from onethrone.harness.campaign import host_check
+from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, hosts_of, with_consent
 from onethrone.harness.cli.onethrone import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import HostsPlan, Plan
@@ -46,15 +46,15 @@ def test_the_option_allows_the_hosts_of_the_command_and_the_plan_of_the_run_keep
 
 
 def test_a_campaign_allows_all_of_its_ensembles() -> None:
-    plan = with_consent(CampaignPlan(hosts=OnHosts(ensembles=("lab:5", "a,b,c", "d,e,f"))))
+    plan = with_consent(CampaignPlan(hosts=HostsSection(ensembles=("lab:5", "a,b,c", "d,e,f"))))
     assert plan.hosts.allowed == ("a", "b", "c", "d", "e", "f")
     consent.check(hosts_of(plan, "d,e,f"))
 
 
 def test_a_campaign_names_the_strangers_of_all_its_ensembles_at_once() -> None:
-    plan = CampaignPlan(hosts=OnHosts(ensembles=("a,b,c", "c,d,e"), allowed=("a",)))
+    plan = CampaignPlan(hosts=HostsSection(ensembles=("a,b,c", "c,d,e"), allowed=("a",)))
     with pytest.raises(UsageError) as refused:
-        places.check(plan, lambda text: None)
+        host_check.check(plan, lambda text: None)
     assert refused.value.message == "hosts: faults would hit b, c, d and e, which Onethrone did not make"
     assert refused.value.remedy.count("allowed = ") == 1
 

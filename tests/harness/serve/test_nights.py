@@ -7,9 +7,9 @@ from pathlib import Path
 
 import msgspec
 
-from onethrone.harness.campaign.coverage import Coverage, Lengths
+from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.report import write
-from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, ReleaseRun, TriedRelease
+from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, Release, ReleaseRun
 from onethrone.harness.serve.server import serving
 from tests.support.campaign_folders import broke, night
 from tests.support.failover_results import measured, row
@@ -21,7 +21,7 @@ BISECTED: dict[str, Outcome] = {"1": "broken", "2": "held"}
 
 
 def test_each_night_says_which_of_its_failures_the_one_before_did_not_have(tmp_path: Path) -> None:
-    lengths = Lengths()
+    lengths = Histogram()
     lengths.take(400.0)
     for day, runs in enumerate([(FELL, None), (FELL, LOST), (Coverage(elections={"kill": lengths}),)], 1):
         write(night(tmp_path / "nightly" / f"202612{day:02}T210000Z", *runs))
@@ -45,7 +45,7 @@ def test_each_night_says_which_of_its_failures_the_one_before_did_not_have(tmp_p
 
 
 def test_a_measurement_a_bisection_and_a_preflight_have_rows_and_pages(tmp_path: Path) -> None:
-    releases = [TriedRelease(v, [ReleaseRun(outcome, "", "")]) for v, outcome in BISECTED.items()]
+    releases = [Release(v, [ReleaseRun(outcome, "", "")]) for v, outcome in BISECTED.items()]
     bisection = Bisection(
         onethrone="1", began="", source="", system="nats", promise="votes", hosts="", asked=1, releases=releases
     )

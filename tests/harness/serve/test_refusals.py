@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.serve import catalogue
-from onethrone.harness.serve.catalogue import Catalogue
+from onethrone.harness.serve import catalog
+from onethrone.harness.serve.catalog import Catalog
 from onethrone.harness.serve.server import ResultsServer, serving
-from onethrone.harness.serve.tree import NotThere, Tree
+from onethrone.harness.serve.tree import NotFound, Tree
 from tests.support.serving import HISTORIES, SECRET, get, put_run, raw, results, server, until
 
 __all__ = ["results", "server"]
@@ -53,12 +53,12 @@ def test_a_file_that_becomes_a_link_between_looking_and_opening_is_not_followed(
     found = tree.find("nightly/20261127T180000Z/n1/server.log")
     found.unlink()
     found.symlink_to(results.parent / "secret.txt")
-    with pytest.raises(NotThere):
+    with pytest.raises(NotFound):
         tree.open(found)
     other = tree.find("nightly/20261127T180000Z/report.html")
     shutil.move(results / "nightly", results.parent / "moved")
     (results / "nightly").symlink_to(results.parent / "moved")
-    with pytest.raises(NotThere):
+    with pytest.raises(NotFound):
         tree.open(other)
 
 
@@ -164,8 +164,8 @@ def test_a_client_that_takes_nothing_of_a_large_file_is_cut_off(
 
 
 def test_thousands_of_runs_are_read_once_and_paged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(catalogue, "RACY_NS", -1)
-    monkeypatch.setattr(catalogue, "LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(catalog, "RACY_NS", -1)
+    monkeypatch.setattr(catalog, "RESCAN_S", 0.0)
     verdict = json.dumps({"valid": True, "summary": "Valid.", "run": {"seed": 1, "length_s": 1.5}})
     first_line = (HISTORIES / "good-run.jsonl").read_text().splitlines()[0] + "\n"
     for n in range(1000):
@@ -192,7 +192,7 @@ def test_results_that_cannot_be_read_are_a_row_that_says_so(results: Path) -> No
         put_run(results, f"broken{n}", "20261127T180000Z").joinpath("results.json").write_bytes(text)
     put_run(results, "linked", "20261127T180000Z").joinpath("results.json").unlink()
     (results / "linked" / "20261127T180000Z" / "results.json").symlink_to("/etc/passwd")
-    rows = Catalogue(Tree(results)).rows()
+    rows = Catalog(Tree(results)).rows()
     said = {row.name: row.sentence for row in rows}
     assert all("cannot be read" in said[f"broken{n}"] for n in range(7))
     assert "cannot be read" in said["linked"]

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from onethrone.harness.campaign.signature import Signature
+from onethrone.harness.campaign.outcome import Signature
 from onethrone.harness.shrink import case_file, shrink
 from onethrone.harness.simulator.source_run import load_source_run
 from tests.support.paths import TESTS

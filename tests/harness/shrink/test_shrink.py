@@ -17,7 +17,7 @@ from onethrone.checker.catalog import CODES
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.campaign import follow
+from onethrone.harness.campaign import follow_up
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.plan import SIMULATOR
 from onethrone.harness.cli.onethrone import main
@@ -105,7 +105,7 @@ def test_the_smallest_case_is_explained_and_a_campaign_passes_that_on(shrunk: Sh
     assert found is not None
     assert found.difference is not None
     assert found.difference.passing.startswith("without f")
-    said = follow.said(Job("g1", "shrink", SIMULATOR), tmp_path, 0, "", tmp_path)
+    said = follow_up.result_of(Job("g1", "shrink", SIMULATOR), tmp_path, 0, "", tmp_path)
     assert said["folder"] == "small"
     assert said["why"] == found.in_words() != []
 

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.verdict import check
-from onethrone.harness.campaign.plan import CampaignPlan, InSimulator, simulated
+from onethrone.harness.campaign.plan import CampaignPlan, SimulatorSection, simulator_settings
 from onethrone.harness.results import version
 from onethrone.harness.simulator.parameters import SimulationParameters, draw_parameters, pace, paced
 from onethrone.harness.simulator.run import draw_schedule, run_value, simulate
@@ -266,8 +266,8 @@ def test_weather_is_as_much_milder_as_a_short_tick_has_shorter_time_outs_and_for
 @pytest.mark.parametrize("seed", [290, 10579, 12152])
 def test_a_connection_whose_waiting_messages_were_all_delivered_goes_on(seed: int) -> None:
     """Its next try came when nothing was left to be sent again, and ended the run."""
-    plan = CampaignPlan(simulator=InSimulator(limit_s=31))
-    settings = simulated(plan, plan.settings[0], 3)
+    plan = CampaignPlan(simulator=SimulatorSection(limit_s=31))
+    settings = simulator_settings(plan, plan.settings[0], 3)
     assert (
         simulate(seed, servers=3, settings=settings, parameters=draw_parameters(seed, plan.mixes["network"])).broken
         == []

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from onethrone.harness import HostError, UnusableHosts, UsageError
-from onethrone.harness.campaign.plan import CampaignPlan, fits, hosts_of, mixes_of, run_plan
+from onethrone.harness.campaign.plan import CampaignPlan, fault_sets_of, hosts_of, run_plan, runs_on
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import Plan, system_of
 from onethrone.harness.runs import consent
@@ -41,8 +41,8 @@ def _runs(plan: CampaignPlan, ensemble: str) -> Iterator[Plan]:
     """For each set of ports, a run that uses them."""
     seen: list[Sequence[ServerPort]] = []
     for setting in plan.settings:
-        if fits(plan, setting, ensemble):
-            run = run_plan(plan, hosts_of(plan, ensemble), setting, mixes_of(plan, setting)[0], 0, plan.name)
+        if runs_on(plan, setting, ensemble):
+            run = run_plan(plan, hosts_of(plan, ensemble), setting, fault_sets_of(plan, setting)[0], 0, plan.name)
             ports = system_of(run).profile().ports
             if ports not in seen:
                 seen.append(ports)

@@ -24,9 +24,9 @@ from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.failover import figures, page, schedules
+from onethrone.harness.experiments.failover import metrics, page, schedules
 from onethrone.harness.experiments.failover.baseline import Baseline
-from onethrone.harness.experiments.failover.figures import BrokenRun, Failover, FailoverRow
+from onethrone.harness.experiments.failover.metrics import Failover, FailoverRow, InvalidRun
 from onethrone.harness.experiments.failover.rounds import Round, RunRounds, read_rounds
 from onethrone.harness.plan import checks, trust
 from onethrone.harness.plan.file import load as load_plan
@@ -43,7 +43,7 @@ FRUITLESS_MAX = 3
 PAGE = "report.html"
 
 
-class Target(NamedTuple):
+class MeasuredSystem(NamedTuple):
     """A system to measure: as it was asked for, and the plan of its runs."""
 
     system: str
@@ -53,20 +53,20 @@ class Target(NamedTuple):
 class FailoverPlan(NamedTuple):
     """What is to be measured."""
 
-    targets: tuple[Target, ...]
+    targets: tuple[MeasuredSystem, ...]
     faults: tuple[str, ...]
     rounds: int
     """Of each system with each fault."""
     began: str
 
 
-def plan_in(folder: Path, rounds: int | None, trusted: trust.Trust = trust.NO_TRUST) -> FailoverPlan:
+def load_failover_plan(folder: Path, rounds: int | None, trusted: trust.Trust = trust.NO_TRUST) -> FailoverPlan:
     """What the measurement in this folder was to be; `rounds` changes their number.  Raises UsageError."""
-    found = figures.load(folder)
+    found = metrics.load(folder)
     paths = [folder / "plans" / f"{number}.toml" for number in range(1, len(found.systems) + 1)]
     trust.admit_all(paths, trusted, folder)
     plans = [load_plan(path, trusted, resumed=folder) for path in paths]
-    targets = tuple(map(Target, found.systems, plans))
+    targets = tuple(map(MeasuredSystem, found.systems, plans))
     return FailoverPlan(targets, tuple(found.faults), rounds or found.asked, found.began)
 
 
@@ -123,7 +123,7 @@ class Measurement:
                 )
         return found
 
-    def _run(self, target: Target, missing: Mapping[str, int]) -> None:
+    def _run(self, target: MeasuredSystem, missing: Mapping[str, int]) -> None:
         number = len(list(self._folders(target))) + 1
         plan, schedule = schedules.run_of(target.plan, missing, number)
         file = self.folder / "schedules" / f"{plan.name}-{number}.json"
@@ -139,12 +139,12 @@ class Measurement:
         if outcome.failure:
             self._progress.log(f"the harness failed in this run: {outcome.failure}")
 
-    def _folders(self, target: Target) -> Iterator[Path]:
+    def _folders(self, target: MeasuredSystem) -> Iterator[Path]:
         for path in sorted((self.folder / "runs" / target.plan.name).glob("*")):
             if path.is_dir() and not path.is_symlink():
                 yield path
 
-    def _runs(self, target: Target) -> list[RunRounds]:
+    def _runs(self, target: MeasuredSystem) -> list[RunRounds]:
         for path in self._folders(target):
             if path not in self._read:
                 try:
@@ -154,7 +154,7 @@ class Measurement:
                     self._read[path] = RunRounds({})
         return [self._read[path] for path in self._folders(target)]
 
-    def _rounds(self, target: Target, fault: str) -> list[Round]:
+    def _rounds(self, target: MeasuredSystem, fault: str) -> list[Round]:
         return [each for run in self._runs(target) for each in run.by_fault.get(fault, ())]
 
     # ---- what was found ----------------------------------------------------------------------------------------------
@@ -175,10 +175,10 @@ class Measurement:
         )
         return msgspec.structs.replace(found, compared=self._baseline.compare(found)) if self._baseline else found
 
-    def _row(self, target: Target, fault: str) -> FailoverRow:
+    def _row(self, target: MeasuredSystem, fault: str) -> FailoverRow:
         profile = system_of(target.plan).profile()
         versions = dict.fromkeys(run.version for run in self._runs(target) if run.version)
-        return figures.row_of(
+        return metrics.row_of(
             self._rounds(target, fault),
             system=target.system,
             title=" ".join([profile.title or profile.name, *versions]),
@@ -187,11 +187,11 @@ class Measurement:
             fault=fault,
         )
 
-    def _broken(self, target: Target) -> Iterator[BrokenRun]:
+    def _broken(self, target: MeasuredSystem) -> Iterator[InvalidRun]:
         for path in self._folders(target):
             verdict = self._verdict(RunFolder(path, self.folder / "runs"))
             if verdict is not None and verdict.valid is False:
-                yield BrokenRun(str(path.relative_to(self.folder)), verdict.summary)
+                yield InvalidRun(str(path.relative_to(self.folder)), verdict.summary)
 
     def _verdict(self, run: RunFolder) -> _RunVerdict | None:
         """The verdict on a run.  One that was killed before it had any is judged now; None: it left no history."""
@@ -207,7 +207,7 @@ class Measurement:
         found = self.found()
         try:
             text = msgspec.json.format(msgspec.json.encode(found), indent=1) + b"\n"
-            files.write_atomically(self.folder / figures.FILE, text)
+            files.write_atomically(self.folder / metrics.FILE, text)
         except OSError as error:
             raise _no_room(self.folder, error) from None
         with warn_on_error(f"{self.folder}: the report cannot be written"):

@@ -18,14 +18,13 @@ from onethrone.checker.reported_errors import ReportedError, describe_count
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.coverage import Coverage
-from onethrone.harness.campaign.journal import Job
-from onethrone.harness.campaign.outcome import Trouble
-from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, WORLDS
-from onethrone.harness.campaign.ranges import Amount, Measure, UnixTime
-from onethrone.harness.campaign.tally import Counted, Tally, add_up
+from onethrone.harness.campaign.journal import Amount, Job, Measure, UnixTime
+from onethrone.harness.campaign.outcome import JobProblem
+from onethrone.harness.campaign.plan import BACKENDS, HOSTS, SIMULATOR
+from onethrone.harness.campaign.totals import RunCounts, Totals, read_totals
 from onethrone.harness.common import files
 
-SUM = ".report/sum.json"
+CACHE = ".report/sum.json"
 ROWS_MAX = 300
 TROUBLES_MAX = 200
 POINTS_MAX = 400
@@ -33,7 +32,7 @@ COMPLAINTS_MAX = 200
 SYSTEMS_MAX = 50
 
 
-class FigureRow(msgspec.Struct):
+class HostRunRow(msgspec.Struct):
     """A run on hosts."""
 
     id: str
@@ -58,7 +57,7 @@ class FigureRow(msgspec.Struct):
     """The id of the run that it repeats."""
 
 
-class Told(msgspec.Struct):
+class RunProblem(msgspec.Struct):
     """Why a run is unknown, or what failed in the harness."""
 
     id: str
@@ -69,7 +68,7 @@ class Told(msgspec.Struct):
     at: UnixTime
 
 
-class Complained(msgspec.Struct):
+class ReportedErrorStats(msgspec.Struct):
     """One kind of error that servers themselves reported."""
 
     first: ReportedError
@@ -84,47 +83,47 @@ class Complained(msgspec.Struct):
         return describe_count(self.count, self.first.signature)
 
 
-class Sum(msgspec.Struct):
+class Aggregate(msgspec.Struct):
     """What the runs left, added up."""
 
     counted: Amount = 0
     """Entries of the journal that are in it."""
-    coverage: dict[str, Coverage] = msgspec.field(default_factory=lambda: {world: Coverage() for world in WORLDS})
+    coverage: dict[str, Coverage] = msgspec.field(default_factory=lambda: {world: Coverage() for world in BACKENDS})
     marks: dict[str, Amount] = {}
-    rows: list[FigureRow] = []
+    rows: list[HostRunRow] = []
     rows_left_out: Amount = 0
-    unknowns: list[Told] = []
-    harness: list[Told] = []
+    unknowns: list[RunProblem] = []
+    harness: list[RunProblem] = []
     states: list[tuple[Amount, Amount]] = []
     """Runs so far, and abstract states of the ensemble seen so far."""
     runs: Amount = 0
-    complaints: dict[str, Complained] = {}
+    complaints: dict[str, ReportedErrorStats] = {}
     """By signature."""
     systems: set[str] = set()
     """The systems that ran, with their versions."""
 
     def __post_init__(self) -> None:
-        if set(self.coverage) != set(WORLDS):
+        if set(self.coverage) != set(BACKENDS):
             raise ValueError("each world needs its coverage")
 
 
-class Night(msgspec.Struct):
+class CampaignMetrics(msgspec.Struct):
     """Everything."""
 
     tally: Any
-    sum: Sum
-    moments: list[tuple[float, str, Counted, bool]]
+    sum: Aggregate
+    moments: list[tuple[float, str, RunCounts, bool]]
     """When something was counted: time, world, what, and whether a bug was planted."""
     alive: list[tuple[float, float]]
     """Time, and MB that the controller had in memory."""
 
 
-def read(campaign: Path) -> Night:
+def read(campaign: Path) -> CampaignMetrics:
     """Raises UsageError."""
-    add_up(campaign)  # refuses a damaged journal, and names the line
+    read_totals(campaign)  # refuses a damaged journal, and names the line
     total = _load(campaign)
-    tally = Tally()
-    moments: list[tuple[float, str, Counted, bool]] = []
+    tally = Totals()
+    moments: list[tuple[float, str, RunCounts, bool]] = []
     alive: deque[tuple[float, float]] = deque(maxlen=10_000)
     seen = 0
     states = {state for coverage in total.coverage.values() for state in coverage.states}
@@ -136,7 +135,7 @@ def read(campaign: Path) -> Night:
         if job is None or not job.is_run:
             continue
         seen += 1
-        counted = msgspec.convert(entry["runs"], Counted)
+        counted = msgspec.convert(entry["runs"], RunCounts)
         if not job.canary:
             moments.append((entry["at"], HOSTS if job.kind == "hosts" else SIMULATOR, counted, bool(job.bug)))
         if seen > total.counted:
@@ -150,19 +149,21 @@ def read(campaign: Path) -> Night:
             one.run = ""
     with suppress(OSError):  # it is added up again next time; a night may be kept where nobody may write
         _save(total, campaign)
-    return Night(tally, total, moments, list(alive))
+    return CampaignMetrics(tally, total, moments, list(alive))
 
 
-def _add(total: Sum, campaign: Path, job: Job, counted: Counted, at: float, states: set[str]) -> None:
-    found = outcomes.load(campaign / "runs" / job.id) or outcomes.CountedOutcome()
+def _add(total: Aggregate, campaign: Path, job: Job, counted: RunCounts, at: float, states: set[str]) -> None:
+    found = outcomes.load(campaign / "runs" / job.id) or outcomes.JobOutcome()
     world = HOSTS if job.kind == "hosts" else SIMULATOR
     for name in ("unknowns", "harness"):
         if name == "harness" or not job.canary:
-            told: list[Told] = getattr(total, name)
-            troubles: list[Trouble] = getattr(found, name)
-            told += [Told(job.id, t.why, t.seed, t.folder, t.log, at) for t in troubles[: TROUBLES_MAX - len(told)]]
+            told: list[RunProblem] = getattr(total, name)
+            troubles: list[JobProblem] = getattr(found, name)
+            told += [
+                RunProblem(job.id, t.why, t.seed, t.folder, t.log, at) for t in troubles[: TROUBLES_MAX - len(told)]
+            ]
     if counted.harness and not found.harness and len(total.harness) < TROUBLES_MAX:  # it left no outcome
-        total.harness.append(Told(job.id, "what it left cannot be read", job.seed, f"runs/{job.id}", "", at))
+        total.harness.append(RunProblem(job.id, "what it left cannot be read", job.seed, f"runs/{job.id}", "", at))
     if not job.bug:
         total.coverage[world].add(found.coverage)
         for mark, count in found.marks.items():
@@ -175,7 +176,7 @@ def _add(total: Sum, campaign: Path, job: Job, counted: Counted, at: float, stat
                 total.states = total.states[::2]
     for one in found.complaints if not job.canary else ():
         if one.signature in total.complaints or len(total.complaints) < COMPLAINTS_MAX:
-            of_kind = total.complaints.setdefault(one.signature, Complained(one, found.folder))
+            of_kind = total.complaints.setdefault(one.signature, ReportedErrorStats(one, found.folder))
             of_kind.count += one.count
             of_kind.runs += 1
     if job.repeats and not counted.cut:
@@ -187,7 +188,7 @@ def _add(total: Sum, campaign: Path, job: Job, counted: Counted, at: float, stat
         total.systems.add(system)
 
 
-def _withdraw(total: Sum, name: str) -> None:
+def _withdraw(total: Aggregate, name: str) -> None:
     """The run with this id was repeated, so it is no longer among those that are unknown, or failed in the harness."""
     total.unknowns = [told for told in total.unknowns if told.id != name]
     total.harness = [told for told in total.harness if told.id != name]
@@ -196,9 +197,9 @@ def _withdraw(total: Sum, name: str) -> None:
             row.word = "repeated"
 
 
-def _row(total: Sum, job: Job, counted: Counted, found: outcomes.CountedOutcome, at: float) -> None:
+def _row(total: Aggregate, job: Job, counted: RunCounts, found: outcomes.JobOutcome, at: float) -> None:
     total.rows.append(
-        FigureRow(
+        HostRunRow(
             job.id,
             at,
             job.setting,
@@ -224,15 +225,15 @@ def _row(total: Sum, job: Job, counted: Counted, found: outcomes.CountedOutcome,
         total.rows_left_out += 1
 
 
-def _load(campaign: Path) -> Sum:
+def _load(campaign: Path) -> Aggregate:
     try:
-        return msgspec.json.decode(files.read(campaign / SUM), type=Sum)
+        return msgspec.json.decode(files.read(campaign / CACHE), type=Aggregate)
     except (OSError, *JSON_ERRORS):
-        return Sum()
+        return Aggregate()
 
 
-def _save(total: Sum, campaign: Path) -> None:
-    path = campaign / SUM
+def _save(total: Aggregate, campaign: Path) -> None:
+    path = campaign / CACHE
     if not path.parent.is_symlink():  # the night may be anybody's
         path.parent.mkdir(exist_ok=True)
         files.write_atomically(path, msgspec.json.encode(total))

@@ -25,10 +25,10 @@ FILE = "failover.json"
 ROUNDS_FOR_P99 = 200
 """Of fewer rounds, at most one is beyond the 99th percentile, which is chance."""
 
-Figure = Literal["without_leader", "without_writes", "failures"]
+Metric = Literal["without_leader", "without_writes", "failures"]
 
 
-class Spread(msgspec.Struct, frozen=True):
+class Distribution(msgspec.Struct, frozen=True):
     """A sample of lengths, in milliseconds."""
 
     rounds: int
@@ -39,7 +39,7 @@ class Spread(msgspec.Struct, frozen=True):
     p99_ms: float | None = None
 
     @classmethod
-    def of(cls, lengths: Sequence[float]) -> Spread | None:
+    def of(cls, lengths: Sequence[float]) -> Distribution | None:
         if not lengths:
             return None
         p99 = quantile(lengths, 0.99) if len(lengths) >= ROUNDS_FOR_P99 else None
@@ -60,13 +60,13 @@ class FailoverRow(msgspec.Struct, frozen=True, kw_only=True):
     counts: dict[Outcome, int]
     kept: int
     """Rounds in which the leader was not lost."""
-    without_leader: Spread | None
-    without_writes: Spread | None
+    without_leader: Distribution | None
+    without_writes: Distribution | None
     quiet_ms: float | None
     """The longest time without a write in a second without a fault: the median of all rounds."""
 
 
-def sample(rounds: Iterable[Round], figure: Figure) -> list[float]:
+def sample(rounds: Iterable[Round], figure: Metric) -> list[float]:
     """Of the rounds with a leader, a length of each, in ms; or of all, 1 for each failure and 0 for the others."""
     if figure == "failures":
         return [float(r.outcome == "no leader") for r in rounds if r.outcome in ("led", "no leader")]
@@ -83,7 +83,7 @@ class Comparison(msgspec.Struct, frozen=True):
     baseline: str
     """The system that it is compared with, as that was asked for."""
     fault: str
-    figure: Figure
+    figure: Metric
     before: float
     """The mean in milliseconds; of failures, their share."""
     after: float
@@ -92,7 +92,7 @@ class Comparison(msgspec.Struct, frozen=True):
     result: Literal["worse", "not worse", "too few rounds"]
 
 
-class ComparedWith(msgspec.Struct, frozen=True):
+class BaselineComparison(msgspec.Struct, frozen=True):
     """The comparison with an earlier `failover.json`."""
 
     file: str
@@ -104,7 +104,7 @@ class ComparedWith(msgspec.Struct, frozen=True):
         return sum(sample.result == result for sample in self.samples)
 
 
-class BrokenRun(msgspec.Struct, frozen=True):
+class InvalidRun(msgspec.Struct, frozen=True):
     """A run in which a promise was broken."""
 
     run: str
@@ -127,8 +127,8 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     asked: Annotated[int, msgspec.Meta(ge=1, lt=1 << 31)]
     """Rounds of each system with each fault."""
     rows: list[FailoverRow]
-    broken: list[BrokenRun] = []
-    compared: ComparedWith | None = None
+    broken: list[InvalidRun] = []
+    compared: BaselineComparison | None = None
 
     @property
     def valid(self) -> Valid:
@@ -159,8 +159,8 @@ def row_of(rounds: Sequence[Round], **about: Any) -> FailoverRow:
         counts={outcome: counts[outcome] for outcome in get_args(Outcome) if counts[outcome]},
         kept=sum(r.without_leader_ms == 0 for r in rounds),
         quiet_ms=quantile(quiet, 0.5) if quiet else None,
-        without_leader=Spread.of(sample(rounds, "without_leader")),
-        without_writes=Spread.of(sample(rounds, "without_writes")),
+        without_leader=Distribution.of(sample(rounds, "without_leader")),
+        without_writes=Distribution.of(sample(rounds, "without_writes")),
         **about,
     )
 

@@ -17,11 +17,11 @@ import msgspec
 from onethrone.harness import HarnessError
 from onethrone.harness.common import files
 from onethrone.harness.common.progress import Progress
-from onethrone.harness.experiments.bisect import page
-from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, ReleaseRun, TriedRelease, outcome_of
+from onethrone.harness.experiments.bisect.bisection import FILE, Bisection, Release, ReleaseRun, outcome_of
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.settings import with_settings
+from onethrone.harness.report.document import Document
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.runs.run import execute
 from onethrone.harness.systems import registry
@@ -35,7 +35,7 @@ def of_release(plan: Plan, version: str) -> Plan:
     return checks.check(plan.replace(name=version, system_settings=settings), "")
 
 
-class Trials:
+class BisectRunner:
     """The runs of one bisection, in one folder, which has the plan and the schedule already."""
 
     def __init__(self, folder: Path, plan: Plan, found: Bisection, say: Callable[[str], None]) -> None:
@@ -65,7 +65,7 @@ class Trials:
         plan = with_settings(self._plan, self.found.installer.install(version), "--install")
         return checks.check(plan.replace(name=version), "--install")
 
-    def _run(self, release: TriedRelease, plan: Plan) -> None:
+    def _run(self, release: Release, plan: Plan) -> None:
         # A release whose log is not understood is unknown, and the search goes on around it.
         outcome = execute(plan, self.folder / "runs", Progress(quiet=True), refuse_logs=False)
         shown = outcome_of(outcome.verdict, self.found.promise)
@@ -91,6 +91,21 @@ class Trials:
                 f"{self.folder}: cannot be written: {error.strerror}", remedy="Make room there."
             ) from None
         with warn_on_error(f"{self.folder}: the report cannot be written"):
-            files.write_atomically(
-                self.folder / "report.html", page.render(self.found).encode("utf-8", errors="replace")
-            )
+            files.write_atomically(self.folder / "report.html", render(self.found).encode("utf-8", errors="replace"))
+
+
+# A bisection as a page: one file that needs nothing beside it, in the style of the reports of runs.
+
+_PAGE = Document("onethrone.harness.experiments.bisect", "page.html", "page.css")
+
+
+def render(found: Bisection) -> str:
+    """The page as text."""
+    return _PAGE.render(
+        {
+            "found": found,
+            "answer": found.answer(),
+            "complete": found.next() is None,
+            "rows": list(zip(found.releases, found.states, strict=True)),
+        }
+    )

@@ -15,10 +15,9 @@ import msgspec
 from onethrone.checker.summary import LongestTimes
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
-from onethrone.harness.campaign.journal import Job, job_of
+from onethrone.harness.campaign.journal import Amount, Job, Measure, RunsOfJob, UnixTime, job_of
 from onethrone.harness.campaign.outcome import Failure
 from onethrone.harness.campaign.plan import HOSTS, SIMULATOR
-from onethrone.harness.campaign.ranges import Amount, Measure, RunsOfJob, UnixTime
 from onethrone.harness.systems import registry
 
 GROUPS_MAX = 200
@@ -28,7 +27,7 @@ GAP_S = 120.0
 """A session that is silent for longer was dead: its journal has a line at least every minute."""
 
 
-class Counted(msgspec.Struct, omit_defaults=True):
+class RunCounts(msgspec.Struct, omit_defaults=True):
     """What the journal says of a run, or of a batch, that is counted."""
 
     valid: RunsOfJob = 0
@@ -60,13 +59,13 @@ class Counted(msgspec.Struct, omit_defaults=True):
         """How a single run ended."""
         return next((word for word in ("invalid", "unknown", "cut", "valid") if getattr(self, word)), "unknown")
 
-    def add(self, other: Counted) -> None:
+    def add(self, other: RunCounts) -> None:
         for name in ("valid", "invalid", "unknown", "cut", "harness", "complained", "seconds", "ops", "bytes"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.longest |= other.longest
 
 
-class Group(msgspec.Struct):
+class FailureGroup(msgspec.Struct):
     """Failures of one signature."""
 
     id: str
@@ -87,7 +86,7 @@ class Group(msgspec.Struct):
     """What replaying and shrinking it came to."""
 
 
-class Open(msgspec.Struct):
+class PendingJob(msgspec.Struct):
     """A job that is planned and not yet counted."""
 
     job: Job
@@ -101,7 +100,7 @@ class Repeat(msgspec.Struct):
     """A run that was unknown because of its hosts, and what became of its repeat."""
 
     job: Job
-    first: Counted
+    first: RunCounts
     by: str = ""
     word: str = ""
     """The id and the verdict of the repeat; empty until it is counted."""
@@ -111,7 +110,7 @@ class Repeat(msgspec.Struct):
         return f"{self.job.id} (seed {self.job.seed}) was unknown because of its hosts; {then}"
 
 
-class Flown(msgspec.Struct):
+class CanaryStats(msgspec.Struct):
     """How the canary fared in a world."""
 
     runs: int = 0
@@ -124,7 +123,7 @@ class Flown(msgspec.Struct):
     """Runs of the world since it was last found."""
 
 
-class Used(msgspec.Struct):
+class WorkerStats(msgspec.Struct):
     """What a place gave, but for what the canary showed there."""
 
     judged: int = 0
@@ -133,7 +132,7 @@ class Used(msgspec.Struct):
 
 
 class _FollowUp(msgspec.Struct):
-    """What reports show of `harness.campaign.follow.said`."""
+    """What reports show of `harness.campaign.follow_up.result_of`."""
 
     ok: bool
     words: str = ""
@@ -159,23 +158,23 @@ class _EntryFields(msgspec.Struct):
     said: _FollowUp | msgspec.UnsetType = msgspec.UNSET
 
 
-class Stray(ValueError):
+class JournalError(ValueError):
     """An entry that cannot follow those before it; the message says why."""
 
 
-class Tally:
+class Totals:
     """Feed it every entry of a journal."""
 
     def __init__(self) -> None:
-        self.total = Counted()
-        self.by: dict[tuple[str, str, str], Counted] = {}
+        self.total = RunCounts()
+        self.by: dict[tuple[str, str, str], RunCounts] = {}
         """World, setting, mix."""
         self.planted: dict[str, str] = {}
         """Setting -> the bug that its runs had."""
-        self.canary: dict[str, Flown] = {}
-        self.places: dict[str, Used] = {}
-        self.groups: dict[str, Group] = {}
-        self.open: dict[str, Open] = {}
+        self.canary: dict[str, CanaryStats] = {}
+        self.places: dict[str, WorkerStats] = {}
+        self.groups: dict[str, FailureGroup] = {}
+        self.open: dict[str, PendingJob] = {}
         self.repeats: dict[str, Repeat] = {}
         """By the id of the run that needed one."""
         self.dealt: dict[str, int] = {}
@@ -223,7 +222,7 @@ class Tally:
             self._count(job.job, entry, at)
         elif what == "thin":
             if entry["id"] not in self.passing:
-                raise Stray(f"no entry before it counted {entry['id']} as a passing run that is kept")
+                raise JournalError(f"no entry before it counted {entry['id']} as a passing run that is kept")
             self.passing.remove(entry["id"])
             self.total.bytes -= entry["bytes"]
         elif what == "alive":
@@ -233,15 +232,15 @@ class Tally:
         elif what == "over":
             self.over = entry["why"]
 
-    def under_way(self, entry: dict[str, Any]) -> Open:
+    def under_way(self, entry: dict[str, Any]) -> PendingJob:
         """The job that an entry is about.  Raises Stray."""
         name = entry["id"]
         if name not in self.open:
-            raise Stray(f"no entry before it began {name}, or {name} was counted already")
+            raise JournalError(f"no entry before it began {name}, or {name} was counted already")
         return self.open[name]
 
     def _plan(self, job: Job) -> None:
-        self.open[job.id] = Open(job)
+        self.open[job.id] = PendingJob(job)
         if job.is_run:
             self.jobs[job.kind] = self.jobs.get(job.kind, 0) + 1
             if not job.canary and not job.repeats:
@@ -254,12 +253,12 @@ class Tally:
             if group is not None:
                 group.said[job.kind] = entry["said"]
             return
-        runs = msgspec.convert(entry["runs"], Counted)
+        runs = msgspec.convert(entry["runs"], RunCounts)
         world = HOSTS if job.kind == "hosts" else SIMULATOR
         self.largest[job.kind] = max(self.largest.get(job.kind, 0), runs.bytes)
         self.total.bytes += runs.bytes
-        flown = self.canary.setdefault(world, Flown()) if registry.is_simulated(job.system) else Flown()
-        used = self.places.setdefault(job.place, Used())
+        flown = self.canary.setdefault(world, CanaryStats()) if registry.is_simulated(job.system) else CanaryStats()
+        used = self.places.setdefault(job.place, WorkerStats())
         used.judged += 0 if job.canary else max(0, runs.runs - runs.cut - runs.harness)
         used.harness += runs.harness
         if job.canary:
@@ -272,7 +271,7 @@ class Tally:
         flown.since += runs.runs
         if job.bug:
             self.planted[job.setting] = job.bug
-        self.by.setdefault((world, job.setting, job.mix), Counted()).add(runs)
+        self.by.setdefault((world, job.setting, job.mix), RunCounts()).add(runs)
         size, runs.bytes = runs.bytes, 0
         self.total.add(runs)
         if runs.repeat:
@@ -281,7 +280,7 @@ class Tally:
             self._replace(job, runs)
         for failure in runs.new:
             if len(self.groups) < GROUPS_MAX:
-                self.groups[failure.signature.key] = Group(
+                self.groups[failure.signature.key] = FailureGroup(
                     f"g{len(self.groups) + 1}", failure, job.setting, job.servers, job.mix, at
                 )
         for key, count in runs.groups.items():
@@ -294,32 +293,32 @@ class Tally:
             self.passed += 1
             self.passing.append(job.id)
 
-    def _replace(self, job: Job, runs: Counted) -> None:
+    def _replace(self, job: Job, runs: RunCounts) -> None:
         """Lets a repeat count in place of the run that it repeats.  Raises Stray."""
         repeat = self.repeats.get(job.repeats)
         if repeat is None or repeat.word:
-            raise Stray(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
+            raise JournalError(f"no entry before it asked for a repeat of {job.repeats}, or one was counted already")
         repeat.by, repeat.word = job.id, runs.word
         for counted in (self.total, self.by[HOSTS, repeat.job.setting, repeat.job.mix]):
             counted.unknown -= repeat.first.unknown
             counted.harness -= repeat.first.harness
 
-    def group(self, name: str) -> Group | None:
+    def group(self, name: str) -> FailureGroup | None:
         return next((group for group in self.groups.values() if group.id == name), None)
 
 
-DONE = "the time is up"
+TIME_UP = "the time is up"
 
 
-def number(count: int, one: str, many: str = "") -> str:
+def quantity(count: int, one: str, many: str = "") -> str:
     """1 run, 2,800 runs."""
     words = one if count == 1 else many or f"{one}s"
     return f"{count:,} {words}"
 
 
-def add_up(folder: Path, entries: Iterable[dict[str, Any]] | None = None) -> Tally:
+def read_totals(folder: Path, entries: Iterable[dict[str, Any]] | None = None) -> Totals:
     """The tally of a campaign's folder.  Raises UsageError, with the line that cannot be."""
-    tally = Tally()
+    tally = Totals()
     line = 0
     try:
         for line, entry in enumerate(entries if entries is not None else journal.read(folder), 1):  # noqa: B007
@@ -334,4 +333,8 @@ def add_up(folder: Path, entries: Iterable[dict[str, Any]] | None = None) -> Tal
 def _why(error: Exception) -> str:
     if isinstance(error, KeyError):
         return f"it has no {error.args[0]!r}"
-    return str(error) if isinstance(error, Stray) else "what a field of it says is not of the kind that belongs there"
+    return (
+        str(error)
+        if isinstance(error, JournalError)
+        else "what a field of it says is not of the kind that belongs there"
+    )

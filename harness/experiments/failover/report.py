@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from onethrone.checker.plural import plural
-from onethrone.harness.experiments.failover.figures import Comparison, Failover, FailoverRow, Figure, Spread
+from onethrone.harness.experiments.failover.metrics import Comparison, Distribution, Failover, FailoverRow, Metric
 from onethrone.harness.experiments.failover.rounds import Outcome
 
-NAMES: dict[Figure, str] = {
+NAMES: dict[Metric, str] = {
     "without_leader": "without a leader",
     "without_writes": "without writes",
     "failures": "rounds without a leader in time",
@@ -40,7 +40,7 @@ def headline(found: Failover) -> str:
     if not medians:
         return "No time without a leader could be measured"
     slowest, system, fault = max(medians)
-    return f"The longest median time without a leader is {length(slowest)}: {system}, {fault}"
+    return f"The longest median time without a leader is {duration(slowest)}: {system}, {fault}"
 
 
 def systems(found: Failover) -> dict[str, str]:
@@ -60,7 +60,7 @@ def notes(row: FailoverRow) -> str:
     return "; ".join(kept + others)
 
 
-def length(ms: float | None) -> str:
+def duration(ms: float | None) -> str:
     """`5 ms`, `1.21 s`; of no number, a dash."""
     if ms is None:
         return "–"
@@ -69,7 +69,7 @@ def length(ms: float | None) -> str:
 
 def change(sample: Comparison) -> str:
     """What became of a sample: `without a leader: 1.21 s -> 1.80 s, worse (p = 0.0001)`."""
-    before, after = (f"{n:.0%}" if sample.figure == "failures" else length(n) for n in (sample.before, sample.after))
+    before, after = (f"{n:.0%}" if sample.figure == "failures" else duration(n) for n in (sample.before, sample.after))
     return f"{NAMES[sample.figure]}: {before} -> {after}, {sample.result} (p = {sample.chance:.2g})"
 
 
@@ -93,11 +93,11 @@ def _rows(found: Failover) -> Iterator[tuple[str, ...]]:
                 yield "", "", NAMES["without_writes"], *_numbers(row.without_writes), ""
 
 
-def _numbers(spread: Spread | None) -> tuple[str, ...]:
+def _numbers(spread: Distribution | None) -> tuple[str, ...]:
     if spread is None:
         return "0", *["–"] * 5
     lengths = (spread.min_ms, spread.median_ms, spread.p90_ms, spread.p99_ms, spread.max_ms)
-    return str(spread.rounds), *map(length, lengths)
+    return str(spread.rounds), *map(duration, lengths)
 
 
 def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:

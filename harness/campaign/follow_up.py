@@ -22,25 +22,25 @@ SAID_BYTES_MAX = 4 << 20
 _STORY_MAX = 4000
 
 
-def words(job: Job, campaign: Path, shrink_s: float) -> list[str]:
+def arguments(job: Job, campaign: Path, shrink_s: float) -> list[str]:
     """The command, for `harness.cli.worker`."""
     run = str(campaign / job.run)
     if job.kind == "replay":
         return ["command", "replay", run, "--json"]
-    out, budget = str(small(campaign, job)), f"{shrink_s:g}s"
+    out, budget = str(shrunk_folder(campaign, job)), f"{shrink_s:g}s"
     return ["command", "shrink", run, "--out", out, "--budget", budget, "--jobs", "1", "--json"]
 
 
-def small(campaign: Path, job: Job) -> Path:
+def shrunk_folder(campaign: Path, job: Job) -> Path:
     """The folder that the smallest failing run goes to."""
     return campaign / "failures" / job.group / "small"
 
 
-def said(job: Job, campaign: Path, code: int, why: str, folder: Path) -> dict[str, Any]:
+def result_of(job: Job, campaign: Path, code: int, why: str, folder: Path) -> dict[str, Any]:
     """What it came to, for the journal: `ok`, `words`, and for a smaller run what there is to tell of it."""
-    found = printed(folder)
+    found = json_output(folder)
     if why or not found or "error" in found:
-        return {"ok": False, "words": why or ending(code, folder).replace(f"{campaign}/", "")}
+        return {"ok": False, "words": why or exit_reason(code, folder).replace(f"{campaign}/", "")}
     if job.kind == "replay":
         same = bool(found.get("same")) and found.get("verdict_same") is True
         if same:
@@ -63,7 +63,7 @@ def _why(found: dict[str, Any]) -> list[str]:
         return []
 
 
-def printed(folder: Path, out_name: str = "out") -> dict[str, Any]:
+def json_output(folder: Path, out_name: str = "out") -> dict[str, Any]:
     """The JSON object that the child of this folder printed, its result or its error; empty if there is none."""
     try:
         found = json.loads(files.read(folder / out_name, SAID_BYTES_MAX))
@@ -72,14 +72,14 @@ def printed(folder: Path, out_name: str = "out") -> dict[str, Any]:
     return found if isinstance(found, dict) else {}
 
 
-def ending(code: int, folder: Path, out_name: str = "out") -> str:
+def exit_reason(code: int, folder: Path, out_name: str = "out") -> str:
     """Why the child of this folder ended by itself: the signal, its error, its last logged line, or its exit code.
 
     What a killed process logged last is no reason.
     """
     if code < 0:
         return f"its process was killed by {_name_of(-code)}"
-    result = printed(folder, out_name)
+    result = json_output(folder, out_name)
     error = str(result.get("error") or result.get("failure") or "")
     return (error.partition("\n")[0] or _last_line(folder / "log") or f"its process ended with code {code}")[:500]
 

@@ -16,14 +16,22 @@ from typing import Any
 import msgspec
 
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.campaign import follow, journal
+from onethrone.harness.campaign import follow_up, journal
 from onethrone.harness.campaign import outcome as outcomes
 from onethrone.harness.campaign.host_run import run_folder
 from onethrone.harness.campaign.journal import CampaignJournal, Job
-from onethrone.harness.campaign.outcome import CountedOutcome
+from onethrone.harness.campaign.outcome import JobOutcome
 from onethrone.harness.campaign.plan import HOSTS, SIMULATOR, CampaignPlan
-from onethrone.harness.campaign.rotation import Turn, deal, deck
-from onethrone.harness.campaign.tally import Counted, Flown, Group, Open, Tally, add_up, number
+from onethrone.harness.campaign.rotation import Combination, combinations, nth_combination
+from onethrone.harness.campaign.totals import (
+    CanaryStats,
+    FailureGroup,
+    PendingJob,
+    RunCounts,
+    Totals,
+    quantity,
+    read_totals,
+)
 from onethrone.harness.systems import registry
 
 FIRST_BATCH = 50
@@ -38,15 +46,15 @@ BALLAST, BALLAST_BYTES = ".ballast", 2 << 20
 MB = 1_000_000
 
 
-class Books:
+class CampaignState:
     """Of the campaign in a folder; held by one controller at a time."""
 
     def __init__(self, folder: Path, plan: CampaignPlan, say: Callable[[str], None]) -> None:
         """UsageError: another controller is at it, or the journal is broken, or lost."""
         self.folder = folder
         self.plan = plan
-        self.tally: Tally
-        self.waiting: list[Open] = []
+        self.tally: Totals
+        self.waiting: list[PendingJob] = []
         """Jobs that are planned and not begun, or that a controller before left."""
         self.counted = False
         """Something was counted since this was set to False."""
@@ -54,7 +62,7 @@ class Books:
         """Called when the disk is full, before the room that is kept is given free."""
         self._say = say
         self._lock = _lock(folder)
-        self.tally = add_up(folder) if (folder / journal.FILE).exists() else Tally()
+        self.tally = read_totals(folder) if (folder / journal.FILE).exists() else Totals()
         if not self.tally.last_at:
             _refuse_what_would_be_overwritten(folder)
         self._journal = CampaignJournal(folder)
@@ -110,20 +118,20 @@ class Books:
 
     # ---- what comes next -------------------------------------------------------------------------------------------
 
-    def next_run(self, kind: str, place: str) -> Open:
+    def next_run(self, kind: str, place: str) -> PendingJob:
         """Decides the next run of a place, and writes it down."""
         tally, plan = self.tally, self.plan
         count = tally.jobs.get(kind, 0) + 1
         job = Job(f"{kind[0]}{count:05}", kind, place)
         canary = self._canary(kind, place)
-        card = canary or deal(plan, place, tally.dealt.get(place, 0))
+        card = canary or nth_combination(plan, place, tally.dealt.get(place, 0))
         job.setting, job.servers, job.mix = card
         setting = plan.setting(card.setting)
         job.system, job.bug = setting.system_name, setting.ensemble.bug
         if kind == "hosts":
             job.seed = plan.seed + count
         else:
-            rounds = tally.dealt.get(place, 0) // len(deck(plan, place))
+            rounds = tally.dealt.get(place, 0) // len(combinations(plan, place))
             job.seed, job.seeds = plan.seed + tally.seeds, min(plan.simulator.batch, FIRST_BATCH << rounds)
             job.guided = plan.simulator.search == "guided" and not canary
         if canary:
@@ -133,25 +141,25 @@ class Books:
         self.note("plan", job=msgspec.to_builtins(job))
         return tally.open[job.id]
 
-    def _canary(self, kind: str, place: str) -> Turn | None:
+    def _canary(self, kind: str, place: str) -> Combination | None:
         """What the canary is to fly in, if it is to."""
         world = HOSTS if kind == "hosts" else SIMULATOR
         if any(o.job.canary and o.job.kind == kind for o in self.tally.open.values()):
             return None
-        flown = self.tally.canary.get(world, Flown())
+        flown = self.tally.canary.get(world, CanaryStats())
         short_batch = min(FIRST_BATCH, self.plan.simulator.batch)
         tries, every = (CANARY_HOSTS_TRIES, 1) if world == HOSTS else (CANARY_SIMULATED, short_batch)
         if flown.runs >= tries if not flown.found else flown.since < self.plan.canary.every * every:
             return None
         names = {setting.name: setting.system_name for setting in self.plan.settings}
-        ours = [card for card in deck(self.plan, place) if registry.is_simulated(names[card.setting])]
+        ours = [card for card in combinations(self.plan, place) if registry.is_simulated(names[card.setting])]
         return max(ours, key=lambda card: card.servers, default=None)
 
     # ---- counting --------------------------------------------------------------------------------------------------
 
-    def count(self, job: Job, found: CountedOutcome) -> None:
+    def count(self, job: Job, found: JobOutcome) -> None:
         known = self.tally.groups
-        runs = Counted(
+        runs = RunCounts(
             found.valid, found.invalid, found.unknown, found.cut, len(found.harness), found.seconds, found.ops,
             found.bytes, found.groups, complained=int(bool(found.complaints)), longest=found.longest,
         )  # fmt: skip
@@ -182,7 +190,7 @@ class Books:
                 self.note("plan", job=msgspec.to_builtins(job))
                 self.waiting.append(self.tally.open[job.id])
 
-    def _tell(self, job: Job, found: CountedOutcome) -> None:
+    def _tell(self, job: Job, found: JobOutcome) -> None:
         what = f"{job.setting}, {job.servers} servers, {job.mix}"
         what = f"canary {job.bug}" if job.canary else f"{what}, bug {job.bug}" if job.bug else what
         if job.kind == "hosts":
@@ -194,16 +202,16 @@ class Books:
         else:
             counts = ((found.valid, "valid"), (found.invalid, "invalid"), (found.unknown, "unknown"))
             words = [f"{count} {word}" for count, word in counts if count]
-            made = number(job.seeds, "guided run" if job.guided else "seed")
+            made = quantity(job.seeds, "guided run" if job.guided else "seed")
             self._say(f"{job.id}  {made} from {job.seed}  {what}: {', '.join(words)}")
 
-    def follow_up(self, group: Group) -> None:
+    def follow_up(self, group: FailureGroup) -> None:
         planted = f" (planted: {group.failure.signature.bug})" if group.failure.signature.bug else ""
         self._say(f"{group.id}  a new failure{planted}: {group.failure.signature.promise}: {group.failure.message}")
         run = group.failure.folder
         if not run or not registry.is_simulated(group.failure.signature.system):
             return
-        for kind in follow.KINDS:
+        for kind in follow_up.KINDS:
             job = Job(f"{group.id}-{kind}", kind, SIMULATOR, group=group.id, run=run)
             self.note("plan", job=msgspec.to_builtins(job))
             self.waiting.append(self.tally.open[job.id])
@@ -211,7 +219,7 @@ class Books:
     def followed(self, job: Job, code: int, why: str) -> None:
         """What replaying or shrinking came to."""
         folder = self.folder / "failures" / job.group / job.kind
-        said = follow.said(job, self.folder, code, why, folder)
+        said = follow_up.result_of(job, self.folder, code, why, folder)
         self.note("count", id=job.id, said=said)
         self.counted = True
         self._say(f"{job.id}  {said.get('story') or said.get('words')}")

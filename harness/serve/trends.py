@@ -9,9 +9,9 @@ from typing import NamedTuple
 import msgspec
 
 from onethrone.checker.history import JSON_ERRORS
-from onethrone.harness.campaign.ranges import Measure
-from onethrone.harness.serve.catalogue import FILE_MAX, CatalogueRow
-from onethrone.harness.serve.tree import NotThere, Tree
+from onethrone.harness.campaign.journal import Measure
+from onethrone.harness.serve.catalog import FILE_MAX, CatalogRow
+from onethrone.harness.serve.tree import NotFound, Tree
 
 NIGHTS_MAX = 60
 """Maximum number of nights of a campaign, the latest ones."""
@@ -61,7 +61,7 @@ _decoder = msgspec.json.Decoder(_NightSummary)
 class NightRow(NamedTuple):
     """A night, and how many of its failures the one before did not have (None: there is none before)."""
 
-    row: CatalogueRow
+    row: CatalogRow
     found: _NightSummary
     new: int | None
 
@@ -99,7 +99,7 @@ class NightsOfCampaign(NamedTuple):
     trends: list[Trend]
 
 
-def campaigns(tree: Tree, rows: Iterable[CatalogueRow]) -> list[NightsOfCampaign]:
+def campaigns(tree: Tree, rows: Iterable[CatalogRow]) -> list[NightsOfCampaign]:
     """Campaigns by name, first the one with the latest night."""
     rows = sorted((row for row in rows if row.kind == "campaign"), key=lambda row: (row.name, row.when))
     found = []
@@ -110,14 +110,14 @@ def campaigns(tree: Tree, rows: Iterable[CatalogueRow]) -> list[NightsOfCampaign
     return sorted(found, key=lambda campaign: -campaign.nights[0].row.when)[:CAMPAIGNS_MAX]
 
 
-def _nights(tree: Tree, rows: Sequence[CatalogueRow]) -> list[NightRow]:
+def _nights(tree: Tree, rows: Sequence[CatalogRow]) -> list[NightRow]:
     """Those with a summary that can be read."""
     nights: list[NightRow] = []
     for row in rows:
         try:
             with tree.open(tree.find(f"{row.path}/summary.json")) as file:
                 found = _decoder.decode(file.read(FILE_MAX))
-        except (NotThere, OSError, *JSON_ERRORS):
+        except (NotFound, OSError, *JSON_ERRORS):
             continue
         before = {msgspec.structs.astuple(group) for group in nights[-1].found.groups} if nights else None
         now = {msgspec.structs.astuple(group) for group in found.groups}

@@ -26,15 +26,15 @@ import msgspec
 from onethrone.checker.history import JSON_ERRORS, describe_json_error
 from onethrone.harness.common.toml import DOTS_MAX
 from onethrone.harness.experiments.bisect.bisection import Bisection
-from onethrone.harness.experiments.failover.figures import Failover
-from onethrone.harness.experiments.failover.words import headline
-from onethrone.harness.serve.tree import NotThere, Tree
+from onethrone.harness.experiments.failover.metrics import Failover
+from onethrone.harness.experiments.failover.report import headline
+from onethrone.harness.serve.tree import NotFound, Tree
 
 DEPTH_MAX = 6
 ROWS_MAX = 20_000
 """More folders are not looked at; the page says so."""
 
-LOOK_AGAIN_S = 1.0
+RESCAN_S = 1.0
 """Requests that come closer together get the same rows."""
 
 QUIET_S = 60.0
@@ -62,7 +62,7 @@ WORDS: dict[object, str] = {True: "valid", False: "invalid", "unknown": "unknown
 
 
 @dataclass(frozen=True)
-class CatalogueRow:
+class CatalogRow:
     """What the table says of one run or campaign.  What is None (or "") is not known."""
 
     path: str
@@ -149,41 +149,41 @@ class _KnownFolder:
     settled: bool
     """Enough time had passed since the folder's last change for the key to be trusted."""
     names: frozenset[str]
-    row: CatalogueRow
+    row: CatalogRow
 
 
-class Catalogue:
+class Catalog:
     """The rows of a results folder; `rows` may be asked from any thread."""
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
         self._lock = threading.Lock()
         self._known: dict[str, _KnownFolder] = {}
-        self._rows: list[CatalogueRow] = []
+        self._rows: list[CatalogRow] = []
         self._looked_at = float("-inf")
         self.more = False
         """There are more folders than ROWS_MAX."""
         self.read = 0
         """How many folders were read, not recognised; for tests and the curious."""
 
-    def rows(self) -> list[CatalogueRow]:
+    def rows(self) -> list[CatalogRow]:
         """All of them, in no order."""
         with self._lock:
-            if time.monotonic() - self._looked_at >= LOOK_AGAIN_S:
+            if time.monotonic() - self._looked_at >= RESCAN_S:
                 self._look()
                 self._looked_at = time.monotonic()
             return self._rows
 
-    def row(self, folder: Path) -> CatalogueRow | None:
+    def row(self, folder: Path) -> CatalogRow | None:
         """The row of this very folder (a real path); None when it is no run and no campaign."""
         path = self._tree.below(folder)
         return next((row for row in self.rows() if row.path == path), None)
 
-    def going_on(self) -> list[CatalogueRow]:
+    def going_on(self) -> list[CatalogRow]:
         """The runs that go on; first the one that `results/current` names, if it is a run's folder, then the newest."""
         try:
             current = self._tree.below(self._tree.real(self._tree.root / "current"))
-        except NotThere:
+        except NotFound:
             current = ""
         rows = [row for row in self.rows() if row.verdict == "going on" or (row.path == current and not row.judged)]
         return sorted(rows, key=lambda row: (row.path != current, -row.when, row.path))
@@ -261,7 +261,7 @@ def _key(path: str, about: os.stat_result, names: frozenset[str]) -> tuple[int, 
     return (about.st_mtime_ns, file.st_mtime_ns, file.st_size)
 
 
-def _going_on(known: _KnownFolder, path: str, now: float) -> CatalogueRow:
+def _going_on(known: _KnownFolder, path: str, now: float) -> CatalogRow:
     row = known.row
     if row.verdict != "none" or row.kind not in _RUNS or "results.json" in known.names:
         return row
@@ -274,7 +274,7 @@ def _going_on(known: _KnownFolder, path: str, now: float) -> CatalogueRow:
     return replace(row, verdict="going on", sentence="It is going on.", haystack=f"{row.haystack} going on")
 
 
-def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogueRow:
+def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogRow:
     about: dict[str, Any] = {
         "path": tree.below(folder),
         "place": "/".join(folder.relative_to(tree.root).parts),
@@ -294,13 +294,13 @@ def _row(folder: Path, names: frozenset[str], tree: Tree) -> CatalogueRow:
                 about |= _of_results(_read(tree, folder / "results.json"))
             else:
                 about["sentence"] = "It has no verdict: it ended before it was judged, or its controller died."
-    except NotThere:
+    except NotFound:
         about["sentence"] = "Its results cannot be read: no regular file"
     except (*JSON_ERRORS, OverflowError) as error:
         about["sentence"] = f"Its results cannot be read: {describe_json_error(error)}"
     words = (about.get(name) for name in ("place", "kind", "verdict", "name", "system", "bug", "sentence", "first"))
     hay = " ".join(filter(None, words)) + (f" seed {about['seed']}" if about.get("seed") else "")
-    return CatalogueRow(**about, haystack=hay.casefold())
+    return CatalogRow(**about, haystack=hay.casefold())
 
 
 def _read(tree: Tree, path: Path, bytes_max: int = FILE_MAX) -> bytes:
@@ -397,7 +397,7 @@ def _count(value: object) -> int | None:
 
 # ---- what somebody asks for ----------------------------------------------------------------------------------------
 
-SORTS: dict[str, Callable[[CatalogueRow], Any]] = {
+SORTS: dict[str, Callable[[CatalogRow], Any]] = {
     "verdict": lambda row: ("invalid", "going on", "none", "unknown", "valid").index(row.verdict),
     "when": lambda row: row.when,
     "name": lambda row: row.place,
@@ -431,7 +431,7 @@ class Query:
         return self.order == "down" or (self.order != "up" and self.sort in FALLING)
 
 
-def select(rows: list[CatalogueRow], query: Query) -> list[CatalogueRow]:
+def select(rows: list[CatalogRow], query: Query) -> list[CatalogRow]:
     """The rows that fit, sorted; rows without the thing that is sorted by come last, equal ones newest first."""
     words, seeds = _asked(query.q)
     found = [
@@ -457,7 +457,7 @@ def _asked(text: str) -> tuple[list[str], list[str]]:
 FILTERS = ("verdict", "kind", "system", "bug")
 
 
-def choices(rows: list[CatalogueRow]) -> dict[str, list[tuple[str, int]]]:
+def choices(rows: list[CatalogRow]) -> dict[str, list[tuple[str, int]]]:
     """For each filter, the values that there are, with how often."""
     counted: dict[str, dict[str, int]] = {name: {} for name in FILTERS}
     for row in rows:

@@ -13,7 +13,7 @@ _OVERLAP = 256
 _CHUNK = 1 << 20
 
 
-class RunWatch:
+class RunDeadlines:
     """A run on hosts: its history says in which phase it is."""
 
     def __init__(self, folder: Path, plan: CampaignPlan, length_s: float, child: Child) -> None:
@@ -69,7 +69,7 @@ class RunWatch:
             return False
 
 
-class SeedsWatch:
+class BatchDeadlines:
     """A batch of seeds: its file of seeds grows, or is touched."""
 
     def __init__(self, folder: Path, plan: CampaignPlan, child: Child) -> None:

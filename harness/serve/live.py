@@ -11,7 +11,7 @@ import time
 from collections import OrderedDict
 from pathlib import Path
 
-from onethrone.harness.serve.tree import NotThere, Tree
+from onethrone.harness.serve.tree import NotFound, Tree
 from onethrone.harness.watch.watcher import HistoryWatcher
 from onethrone.nemesis.schedule import ScheduleError, parse
 
@@ -21,7 +21,7 @@ CHUNK_BYTES = 128 << 10
 SCHEDULE_BYTES_MAX = 8 << 20
 
 
-class Watched:
+class LiveRun:
     """One run's history, followed; hold `lock` while reading any of it."""
 
     def __init__(self, tree: Tree, folder: Path) -> None:
@@ -42,28 +42,28 @@ class Watched:
         try:
             with self._tree.open(self._folder / "schedule.json") as file:
                 return parse(file.read(SCHEDULE_BYTES_MAX)).duration_s
-        except (NotThere, ScheduleError):
+        except (NotFound, ScheduleError):
             return 0.0
 
 
-class Watching:
+class LiveRuns:
     """The runs that are followed; safe to use from any thread."""
 
     def __init__(self, tree: Tree) -> None:
         self._tree = tree
         self._lock = threading.Lock()
-        self._watched: OrderedDict[Path, Watched] = OrderedDict()
+        self._watched: OrderedDict[Path, LiveRun] = OrderedDict()
 
     def __contains__(self, folder: Path) -> bool:
         with self._lock:
             return folder in self._watched
 
-    def watch(self, folder: Path) -> Watched:
+    def watch(self, folder: Path) -> LiveRun:
         """The follower of that run's folder, which begins now if there is none."""
         with self._lock:
             watched = self._watched.get(folder)
             if watched is None:
-                watched = self._watched[folder] = Watched(self._tree, folder)
+                watched = self._watched[folder] = LiveRun(self._tree, folder)
             self._watched.move_to_end(folder)
             while len(self._watched) > FOLLOWED_MAX:
                 self._watched.popitem(last=False)
