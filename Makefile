@@ -171,7 +171,7 @@ pytest-rest:
 
 # Where no image can be built, the tests of containers are skipped, and pytest lists them with the reason.
 image: $(RUNTIME)
-	-$(BIN)/onethrone images build
+	-$(BIN)/onethrone hosts images build
 
 $(RUNTIME): requirements-runtime.lock pyproject.toml
 	@tools/require $(PYTHON):python3

@@ -18,7 +18,7 @@ from typing import Any
 import click
 import pytest
 
-from onethrone.harness.cli.onethrone import onethrone as program
+from onethrone.harness.cli.commands import onethrone as program
 
 ROOT = Path(__file__).parents[1]
 FOLDERS = ("node", "nemesis", "checker", "harness", "tests", "docs", "tools")

@@ -86,7 +86,7 @@ def test_nothing_outside_the_command_line_imports_it() -> None:
         for a, b in graph().edges
         if b.startswith("onethrone.harness.cli") > a.startswith("onethrone.harness.cli")
     ]
-    assert arrows == [("onethrone.harness.cli.worker", "onethrone.harness.cli.onethrone")]
+    assert arrows == [("onethrone.harness.cli.worker", "onethrone.harness.cli.commands")]
 
 
 def test_click_lives_in_the_command_line_alone() -> None:

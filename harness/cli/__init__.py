@@ -23,8 +23,8 @@ def main(arguments: list[str] | None = None) -> None:
 
         compiled.use()
         compiled.collect_seldom()
-    from onethrone.harness.cli import onethrone
+    from onethrone.harness.cli import commands
 
     if ours:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    onethrone.main(arguments)
+    commands.main(arguments)

@@ -17,9 +17,9 @@ import msgspec
 
 from onethrone.checker.catalog import LIVENESS, SAFETY, current_names
 from onethrone.harness import UsageError
-from onethrone.harness.cli import systems
+from onethrone.harness.cli import system_option
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
-from onethrone.harness.cli.run import given_trust, schedule_file, source_plan
+from onethrone.harness.cli.run import schedule_file, source_plan, trust_from_options
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.toml import did_you_mean
 from onethrone.harness.plan import checks, trust
@@ -57,7 +57,7 @@ RUNS, RUNS_MAX = 3, 1000
     "--system",
     metavar="NAME",
     help="The system under test. Default: the one in RUN's plan.",
-    shell_complete=systems.complete,
+    shell_complete=system_option.complete,
 )
 @click.option("--hosts", metavar="lab:N|A,B,C", help="Make N throw-away hosts (lab:N), or use existing hosts.")
 @OWN_HOSTS
@@ -162,8 +162,8 @@ def _asked(
     from onethrone.harness.simulator.source_run import broken_promises
 
     file = schedule_file(run)
-    plan, _ = source_plan(None, run, hosts, given_trust(trusted, hosts, None, system))
-    plan = systems.given(plan, system) if system else plan
+    plan, _ = source_plan(None, run, hosts, trust_from_options(trusted, hosts, None, system))
+    plan = system_option.apply(plan, system) if system else plan
     plan = plan.replace(nemesis=msgspec.structs.replace(plan.nemesis, schedule=str(file.resolve()), kinds=()))
     under_test = system_of(checks.check(plan, ""))
     if install is not None and PLACEHOLDER not in install:

@@ -22,8 +22,7 @@ from onethrone.harness.campaign.template import TEMPLATE
 from onethrone.harness.campaign.totals import quantity, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of
-from onethrone.harness.cli.durations import Duration
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration
 from onethrone.harness.plan import trust
 
 DEFAULT = Path("campaign.toml")

@@ -30,7 +30,7 @@ VIOLATIONS_SHOWN = 10
 @click.argument("path", type=RunPath(or_campaign=True))
 @click.option("--json", "as_json", is_flag=True, help="Print the whole verdict as one JSON object.")
 def command(path: Path, as_json: bool) -> None:
-    """Judge a history again.  PATH is a run's folder or a history.jsonl.
+    """Judge a run's history again. PATH is a run's folder or a history.jsonl.
 
     Exits with 0 if every promise held, 1 if one was broken, and 2 if the history does not show enough to tell.
 
@@ -69,16 +69,20 @@ def render(verdict: Verdict) -> str:
     if verdict.reasons:
         lines += ["", "Not shown:"] + [f"  - {reason}" for reason in verdict.reasons]
     if verdict.reported_errors:
-        lines += ["", "Reported by the servers themselves, and not judged:", *map(_complaint, verdict.reported_errors)]
+        lines += [
+            "",
+            "Reported by the servers themselves, and not judged:",
+            *map(_reported_error, verdict.reported_errors),
+        ]
     if verdict.notes:
         lines += ["", "Notes:"] + [f"  - {note}" for note in verdict.notes]
     lines += ["", f"{plural(verdict.run['ops'], 'op')} over {verdict.run['length_s']} s in {verdict.run['history']}"]
     return "\n".join(lines) + "\n"
 
 
-def _complaint(one: ReportedError) -> str:
-    line = f": {one.line}" if one.line else ""
-    return f"  - {one.words} ({', '.join(one.hosts)}); first at {one.time / 1e9:.3f} s{line}"
+def _reported_error(error: ReportedError) -> str:
+    line = f": {error.line}" if error.line else ""
+    return f"  - {error.words} ({', '.join(error.hosts)}); first at {error.time / 1e9:.3f} s{line}"
 
 
 def _stats(result: Result) -> str:

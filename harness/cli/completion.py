@@ -2,7 +2,7 @@
 
 A shell asks by running `onethrone` with `_ONETHRONE_COMPLETE` set; click answers for commands and options.  What is
 known of values is in `COMPLETERS`, by the name of the parameter: a command that calls a run `run` and a bug `bug` gets
-their completion without a word.  Answers must come at once: nothing here imports paramiko, networkx or a history.
+their completion for free.  Answers must come at once: nothing here imports paramiko, networkx or a history.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ VARIABLE = "_ONETHRONE_COMPLETE"
 
 RUNS_MAX = 40
 FOLDERS_MAX = 2000
-"""No more folders are looked at: results on a slow disk must not hold a shell up."""
+"""Maximum number of folders to scan: results on a slow disk must not hold up a shell."""
 
 Completer = Callable[[click.Context, click.Parameter, str], list[CompletionItem]]
 
@@ -42,10 +42,14 @@ def completion(ctx: click.Context, shell: str, install: bool) -> None:
 
     For bash, --install needs the package bash-completion.
     """
-    made = get_completion_class(shell)
-    assert made is not None
+    completer_class = get_completion_class(shell)
+    assert completer_class is not None
     # click's script for fish splits at every comma; ours in `--kinds kill,pause` belong to the value.
-    text = made(ctx.find_root().command, {}, "onethrone", VARIABLE).source().replace('split ","', 'split --max 1 ","')
+    text = (
+        completer_class(ctx.find_root().command, {}, "onethrone", VARIABLE)
+        .source()
+        .replace('split ","', 'split --max 1 ","')
+    )
     if not install:
         click.echo(text)
         return
@@ -85,10 +89,10 @@ def kinds(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[C
 def runs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Folders of runs, the newest first; for any other path, the shell's own completion of files."""
     results = Path(ctx.params.get("results") or "results")
-    found = [text for text in map(str, _run_folders(results)) if text.startswith(incomplete)]
-    if not found:
+    matches = [text for text in map(str, _run_folders(results)) if text.startswith(incomplete)]
+    if not matches:
         return [CompletionItem(incomplete, type="file")]
-    return [CompletionItem(text) for text in found[:RUNS_MAX]]
+    return [CompletionItem(text) for text in matches[:RUNS_MAX]]
 
 
 def _run_folders(results: Path) -> Iterator[Path]:
@@ -123,7 +127,7 @@ COMPLETERS: dict[str, Completer] = {
 }
 
 
-class _KnownNames(click.ParamType[object]):
+class _CompletedType(click.ParamType[object]):
     """Takes the place of a parameter's type while a shell asks."""
 
     name = "known"
@@ -135,10 +139,11 @@ class _KnownNames(click.ParamType[object]):
         return self._completer(ctx, param, incomplete)
 
 
-def teach(command: click.Command) -> None:
+def add_completers(command: click.Command) -> None:
     """Let a command, and those below it, complete the values that are known."""
-    for each in [command, *(command.commands.values() if isinstance(command, click.Group) else ())]:
-        for param in each.params:
-            # An argument that has a name of its own ([PLAN.toml|FOLDER]) is something else than a run.
-            if param.name in COMPLETERS and not (isinstance(param, click.Argument) and param.metavar):
-                param.type = _KnownNames(COMPLETERS[param.name])
+    for param in command.params:
+        # An argument with a metavar of its own ([PLAN.toml|FOLDER]) is not a run.
+        if param.name in COMPLETERS and not (isinstance(param, click.Argument) and param.metavar):
+            param.type = _CompletedType(COMPLETERS[param.name])
+    for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
+        add_completers(subcommand)

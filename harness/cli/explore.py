@@ -20,8 +20,7 @@ import click
 
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.cli.durations import Duration
-from onethrone.harness.cli.options import RESULTS, TRUST, dask_workers
+from onethrone.harness.cli.options import RESULTS, TRUST, Duration, dask_workers
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.explore import workers

@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli import systems
+from onethrone.harness.cli import system_option
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry as provisioners
@@ -48,7 +48,7 @@ _GIVEN = click.core.ParameterSource.COMMANDLINE
     metavar="A,B,C",
     default="onethrone",
     help="Measure these systems, each written as for `run`: etcd,nats@2.12.3,etcd/election_ms=500,./thing.toml.",
-    shell_complete=systems.complete,
+    shell_complete=system_option.complete,
 )
 @click.option(
     "--faults",
@@ -161,7 +161,7 @@ def _asked(system: str, faults: list[str], rounds: int, plan: Plan) -> FailoverP
     from onethrone.harness.experiments.failover.measurement import FailoverPlan, MeasuredSystem
 
     targets = []
-    by_name = {str(ensemble): ensemble for ensemble in systems.ensembles(system)}
+    by_name = {str(ensemble): ensemble for ensemble in system_option.ensembles(system)}
     for number, (name, ensemble) in enumerate(by_name.items(), 1):
         made = _plan(plan, ensemble)
         of_runs = f"{number}-{system_of(made).profile().name}"  # `made.system` may be a path
@@ -176,13 +176,13 @@ def _plan(plan: Plan, ensemble: EnsembleSpec) -> Plan:
         raise UsageError(
             f"{str(ensemble)!r} names no system for the other hosts: begin with one, as in etcd/election_ms=500 or "
             "zookeeper,n3=onethrone",
-            where=systems.OPTION,
+            where=system_option.OPTION,
         )
-    plan = systems.with_ensemble(plan, ensemble)
+    plan = system_option.with_ensemble(plan, ensemble)
     system = registry.create(plan.system, plan.system_settings, Ensemble({}))
     if isinstance(system, SupportsSingleGroup):
         plan = plan.replace(system_settings=system.with_one_group())
-    return with_settings(plan, ensemble.default.settings, systems.OPTION)
+    return with_settings(plan, ensemble.default.settings, system_option.OPTION)
 
 
 def _latest(folder: Path | None, results: Path) -> Path:

@@ -1,4 +1,4 @@
-"""`onethrone heal`: everything of ours on hosts is undone, by hand, at any time."""
+"""`onethrone heal`: undoes whatever runs left on hosts, at any time."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ from pathlib import Path
 import click
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli.options import SSH, SSH_CONFIG
+from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.base import HostSpec
 from onethrone.harness.hosts.root import STATE_DIRECTORY
 from onethrone.harness.hosts.ssh import SshTransport
 
-WORDS = {
+_MESSAGES = {
     "gone": "{name} is undone and removed",
-    "live": "the run {name} is at work here",
+    "live": "the run {name} is active here",
     "needed": "{name} stays: {why}, so a run may begin or end there; --force removes it",
     "stuck": "{name} cannot be undone: {why}",
 }
 
 
 @click.command()
-@click.option("--hosts", "words", metavar="A,B,C", help="The hosts. Default: every host in the -F config.")
+@click.option("--hosts", "hosts_option", metavar="A,B,C", help="The hosts. Default: every host in the -F config.")
 @SSH_CONFIG
 @SSH
 @click.option("--force", is_flag=True, help="Also stop active runs.")
 @click.option("--directory", default=STATE_DIRECTORY, help="The folder on each host that holds the runs' folders.")
-@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
+@JSON
 def heal(
-    words: str | None,
+    hosts_option: str | None,
     ssh_config: Path | None,
     ssh: SshTransport | None,
     force: bool,
@@ -51,9 +51,9 @@ def heal(
     from onethrone.harness.hosts.leftovers import clean
     from onethrone.harness.hosts.ssh.remote import UNREACHABLE, Remote
 
-    spec = named(words, ssh_config)
+    spec = hosts_from_options(hosts_option, ssh_config)
     if spec.provisioned:
-        raise UsageError(f"{spec.text}: hosts that are made for a run end with it", remedy="Name hosts that exist.")
+        raise UsageError(f"{spec.text}: throwaway hosts are removed with their run", remedy="Name hosts that exist.")
 
     def undo(name: str) -> Mapping[str, Mapping[str, str]]:
         try:
@@ -62,32 +62,32 @@ def heal(
         except UNREACHABLE as error:
             return {"stuck": {directory: ". ".join(filter(None, [error.message, error.remedy]))}}
 
-    found = dict(zip(spec.names, signals.thread_map(undo, spec.names), strict=True))
+    outcomes = dict(zip(spec.names, signals.thread_map(undo, spec.names), strict=True))
     if as_json:
-        click.echo(json.dumps(found))
+        click.echo(json.dumps(outcomes))
     else:
         lines = [
-            f"{host}: {WORDS[state].format(name=name, why=why)}"
-            for host, states in found.items()
+            f"{host}: {_MESSAGES[state].format(name=name, why=why)}"
+            for host, states in outcomes.items()
             for state, names in states.items()
             for name, why in names.items()
         ]
-        lines += [f"{host}: nothing was left" for host, states in found.items() if not any(states.values())]
+        lines += [f"{host}: nothing was left" for host, states in outcomes.items() if not any(states.values())]
         click.echo("\n".join(lines))
-    if any(states.get("stuck") for states in found.values()):
+    if any(states.get("stuck") for states in outcomes.values()):
         return exit_codes.HARNESS_FAILED
-    if any(states.get("live") for states in found.values()):
-        click.echo("onethrone: hosts of a run that is at work were left alone; --force ends it", err=True)
+    if any(states.get("live") for states in outcomes.values()):
+        click.echo("onethrone: the hosts of an active run were left alone; --force stops it", err=True)
         return exit_codes.WRONG_INPUT
     return exit_codes.VALID
 
 
-def named(words: str | None, ssh_config: Path | None) -> HostSpec:
+def hosts_from_options(hosts_option: str | None, ssh_config: Path | None) -> HostSpec:
     """The hosts of --hosts, or all that the config names.  Raises UsageError."""
     from onethrone.harness.hosts.ssh.host_names import host_names
 
-    if words:
-        return registry.parse(words, ssh_config)
+    if hosts_option:
+        return registry.parse(hosts_option, ssh_config)
     if ssh_config and (names := host_names(ssh_config)):
         return registry.existing(names, ssh_config)
     raise UsageError("no host is named", remedy="Give --hosts n1,n2,n3, or -F with a config that names hosts.")

@@ -1,8 +1,10 @@
-"""`onethrone hosts`: what hosts can do, and hosts that stand on their own, for a person or for many runs."""
+"""`onethrone hosts`: checks hosts, and manages throwaway hosts that outlive a run."""
 
 from __future__ import annotations
 
 import json
+import os
+import shutil
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -12,30 +14,31 @@ from msgspec.structs import replace as replace_fields
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.cli.heal import heal, named
-from onethrone.harness.cli.options import SSH, SSH_CONFIG, TRUST
+from onethrone.harness.cli.heal import hosts_from_options
+from onethrone.harness.cli.images import images
+from onethrone.harness.cli.options import JSON, SSH, SSH_CONFIG, TRUST
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.provision import registry
-from onethrone.harness.hosts.provision.base import Hosts, HostSpec, Provisioner, RunningHosts
+from onethrone.harness.hosts.provision.base import Hosts, Provisioner, RunningHosts
 from onethrone.harness.hosts.ssh import SshTransport
 
 DIRECTORY = click.option("--dir", "directory", type=click.Path(path_type=Path), help="The folder of the hosts' files.")
-JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
 
 
 @click.group()
 def hosts() -> None:
-    """Check what hosts can do; make hosts that outlive a run, and remove them.
+    """Check what hosts can do, or create and remove throwaway hosts that outlive a run.
 
     \b
       onethrone hosts check -F ssh_config
       onethrone hosts up --hosts lab:5 --dir lab
+      onethrone run -F lab/ssh_config --hosts n1,n2,n3,n4,n5
       onethrone hosts down --dir lab
     """
 
 
 @hosts.command(short_help="Check each host, from SSH to its kernel.")
-@click.option("--hosts", "words", metavar="lab:N|A,B,C", help="The hosts. Default: every host in the -F config.")
+@click.option("--hosts", "hosts_option", metavar="lab:N|A,B,C", help="The hosts. Default: every host in the -F config.")
 @SSH_CONFIG
 @click.option(
     "--plan",
@@ -48,7 +51,7 @@ def hosts() -> None:
 @click.option("--accept-new", is_flag=True, help="Accept and save unknown host keys instead of refusing them.")
 @JSON
 def check(
-    words: str | None,
+    hosts_option: str | None,
     ssh_config: Path | None,
     plan_path: Path | None,
     ssh: SshTransport | None,
@@ -66,7 +69,7 @@ def check(
       onethrone hosts check --hosts lab:3
       onethrone hosts check --plan nightly.toml
     """
-    from onethrone.harness.cli.run import given_trust
+    from onethrone.harness.cli.run import trust_from_options
     from onethrone.harness.common import toml
     from onethrone.harness.hosts.check import render
     from onethrone.harness.plan import checks
@@ -75,18 +78,18 @@ def check(
     from onethrone.harness.plan.hosts import host_spec, on_hosts
     from onethrone.harness.runs.cluster import check_together
 
-    plan = load(plan_path, given_trust(trusted, words, ssh_config)) if plan_path else plans.Plan()
-    if plan_path and not words:
+    plan = load(plan_path, trust_from_options(trusted, hosts_option, ssh_config)) if plan_path else plans.Plan()
+    if plan_path and not hosts_option:
         spec = host_spec(plan.hosts)
         spec = replace(spec, ssh_config=ssh_config or spec.ssh_config)
     else:
-        spec = named(words, ssh_config)
+        spec = hosts_from_options(hosts_option, ssh_config)
     plan = plan.replace(hosts=on_hosts(plan.hosts, spec))
     if ssh:
         plan = plan.replace(hosts=replace_fields(plan.hosts, ssh=ssh))
-    toml.refuse(plan_path or "", [what for what in checks.problems(plan) if what.table == "hosts"])
+    toml.refuse(plan_path or "", [problem for problem in checks.problems(plan) if problem.table == "hosts"])
     ports = plans.system_of(plan).profile().ports
-    with registry.hosts_for(spec, _say) as up_hosts:
+    with registry.hosts_for(spec, _log) as up_hosts:
         reports, reach = check_together(up_hosts, plan.hosts, ports, accept_new=accept_new)
     if as_json:
         hosts = [asdict(report) | {"usable": report.usable} for report in reports]
@@ -94,125 +97,123 @@ def check(
     else:
         click.echo(render(reports))
         click.echo(reach.render())
-    fine = all(report.usable for report in reports) and not reach.problems
-    return exit_codes.VALID if fine else exit_codes.WRONG_INPUT
-
-
-hosts.add_command(heal, "clean")
+    usable = all(report.usable for report in reports) and not reach.problems
+    return exit_codes.VALID if usable else exit_codes.WRONG_INPUT
 
 
 @hosts.command()
-@click.option("--hosts", "words", metavar="lab:N", default="lab:5", help="The hosts to make: their kind and number.")
+@click.option("--hosts", "hosts_option", metavar="lab:N", default="lab:5", help="The kind and the number of hosts.")
 @click.option("--dir", "directory", type=click.Path(path_type=Path), required=True, help="The folder for their files.")
 @JSON
-def up(words: str, directory: Path, as_json: bool) -> None:
-    """Make hosts that stay up until `onethrone hosts down`."""
-    make(registry.parse(words), directory, as_json, "hosts")
+def up(hosts_option: str, directory: Path, as_json: bool) -> None:
+    """Create hosts that stay up until `onethrone hosts down`."""
+    created = registry.up(registry.parse(hosts_option), directory, persistent=True, log=_log)
+    if as_json:
+        click.echo(json.dumps(_facts(created) | {"ephemeral": False}))
+        return
+    first, last = created.names[0], created.names[-1]
+    click.echo((f"{first} is" if first == last else f"{first} to {last} are") + f" up in {created.directory}")
+    click.echo(f"  ssh -F {created.ssh_config} {first}")
+    click.echo(f"  onethrone hosts down --dir {created.directory}")
 
 
 @hosts.command()
 @DIRECTORY
 @JSON
 def down(directory: Path | None, as_json: bool) -> None:
-    """Remove hosts that were made on this machine, completely.
+    """Remove hosts that were created on this machine.
 
     Without --dir, remove the set of hosts that is up and idle, if there is only one.
     """
-    end(directory, registry.schemes(), as_json, "hosts")
+    path = _only_idle().directory if directory is None else directory.resolve()
+    if not any(provisioner.down(path) for provisioner in _provisioners()):
+        raise _no_hosts_in(path)
+    click.echo(json.dumps({"ended": str(path)}) if as_json else f"the hosts in {path} are gone")
 
 
 @hosts.command(name="list")
 @JSON
 def list_(as_json: bool) -> None:
-    """List the hosts that were made on this machine, and who uses them."""
-    show(registry.schemes(), as_json, "hosts")
-
-
-# ---- what `onethrone hosts` and `onethrone lab` share ----------------------------------------------------------------
-
-
-def make(spec: HostSpec, directory: Path, as_json: bool, command: str) -> None:
-    """Make standing hosts, and print how to reach and how to end them."""
-    made = registry.up(spec, directory, persistent=True, log=_say)
+    """List the hosts that are up on this machine, and who uses them."""
+    groups = _running()
     if as_json:
-        click.echo(json.dumps(_facts(made) | {"ephemeral": False}))
+        facts = [_facts(group.hosts) | {"ephemeral": group.owner_pid != 0, "users": group.users} for group in groups]
+        click.echo(json.dumps({"hosts": facts}))
         return
-    first, last = made.names[0], made.names[-1]
-    click.echo((f"{first} is" if first == last else f"{first} to {last} are") + f" up in {made.directory}")
-    click.echo(f"  ssh -F {made.ssh_config} {first}")
-    click.echo(f"  onethrone {command} down --dir {made.directory}")
-
-
-def end(directory: Path | None, schemes: Sequence[str], as_json: bool, command: str) -> None:
-    """End the hosts in `directory`, or the only ones that are not in use."""
-    path = _only_unused(schemes, command).directory if directory is None else directory.resolve()
-    if not any(provisioner.down(path) for provisioner in _provisioners(schemes)):
-        raise nothing_here(path, command)
-    click.echo(json.dumps({"ended": str(path)}) if as_json else f"the hosts in {path} are gone")
-
-
-def show(schemes: Sequence[str], as_json: bool, key: str) -> None:
-    """Print what is up on this machine."""
-    found = standing(schemes)
-    if as_json:
-        facts = [_facts(one.hosts) | {"ephemeral": one.owner_pid != 0, "users": one.users} for one in found]
-        click.echo(json.dumps({key: facts}))
-        return
-    for one in found:
-        count = len(one.hosts.names)
-        used = f"in use by {', '.join(one.users)}" if one.users else "not in use"
-        deleted = "" if one.directory.exists() else "  (its folder was deleted)"
-        click.echo(f"{one.directory}  {plural(count, 'host')}  {used}{deleted}")
-    if not found:
+    for group in groups:
+        usage = f"in use by {', '.join(group.users)}" if group.users else "not in use"
+        deleted = "" if group.directory.exists() else "  (its folder was deleted)"
+        click.echo(f"{group.directory}  {plural(len(group.hosts.names), 'host')}  {usage}{deleted}")
+    if not groups:
         click.echo("no hosts are up")
 
 
-def standing(schemes: Sequence[str]) -> list[RunningHosts]:
-    """All that is up on this machine, of these kinds."""
-    return [one for provisioner in _provisioners(schemes) for one in provisioner.list()]
+@hosts.command()
+@click.argument("host")
+@click.argument("argv", metavar="[COMMAND]...", nargs=-1)
+@DIRECTORY
+def shell(host: str, argv: tuple[str, ...], directory: Path | None) -> None:
+    """Open a shell on a throwaway HOST, or run COMMAND there."""
+    groups = [group for group in _running() if directory is None or group.directory == directory.resolve()]
+    if directory is not None and not groups:
+        raise _no_hosts_in(directory.resolve())
+    group = _only(groups)
+    if host not in group.hosts.names:
+        names = ", ".join(group.hosts.names)
+        raise UsageError(f"there is no host {host!r}", where=str(group.directory), remedy=f"The hosts are: {names}")
+    ssh = shutil.which("ssh")
+    if ssh is None:
+        raise UsageError("there is no `ssh` on this machine", remedy="Install it: apt-get install openssh-client")
+    os.execv(ssh, [ssh, "-F", str(group.hosts.ssh_config), host, *argv])
 
 
-def nothing_here(path: Path, command: str) -> UsageError:
-    """The error for a directory without hosts."""
-    return UsageError("no hosts are up here", where=str(path), remedy=f"`onethrone {command} list` shows what is up.")
+hosts.add_command(images)
 
 
-def choose(found: Sequence[RunningHosts], command: str) -> RunningHosts:
-    """The only one of these.  UsageError when there is none, or a choice."""
-    if not found:
-        raise UsageError("no hosts are up", remedy=f"`onethrone {command} up` makes some.")
-    if len(found) > 1:
-        places = ", ".join(str(one.directory) for one in found)
-        raise UsageError(f"hosts are up in {len(found)} places", remedy=f"Choose with --dir: {places}")
-    return found[0]
+def _log(message: str) -> None:
+    click.echo(message, err=True)
 
 
-def _say(what: str) -> None:
-    click.echo(what, err=True)
-
-
-def _provisioners(schemes: Sequence[str]) -> Iterator[Provisioner]:
-    for scheme in schemes:
+def _provisioners() -> Iterator[Provisioner]:
+    for scheme in registry.schemes():
         try:
             yield registry.provisioner(scheme)
-        except UsageError as error:  # one broken package must not keep the others' hosts from being ended
+        except UsageError as error:  # one broken plug-in must not keep the other hosts from being removed
             click.echo(f"onethrone: {error}", err=True)
 
 
-def _only_unused(schemes: Sequence[str], command: str) -> RunningHosts:
-    found = standing(schemes)
-    unused = [one for one in found if not one.users]
-    if found and not unused:
+def _running() -> list[RunningHosts]:
+    return [group for provisioner in _provisioners() for group in provisioner.list()]
+
+
+def _no_hosts_in(path: Path) -> UsageError:
+    return UsageError("no hosts are up here", where=str(path), remedy="`onethrone hosts list` shows what is up.")
+
+
+def _only(groups: Sequence[RunningHosts]) -> RunningHosts:
+    """Raises UsageError if there is none, or more than one."""
+    if not groups:
+        raise UsageError("no hosts are up", remedy="`onethrone hosts up` creates some.")
+    if len(groups) > 1:
+        folders = ", ".join(str(group.directory) for group in groups)
+        raise UsageError(f"hosts are up in {len(groups)} folders", remedy=f"Choose with --dir: {folders}")
+    return groups[0]
+
+
+def _only_idle() -> RunningHosts:
+    groups = _running()
+    idle = [group for group in groups if not group.users]
+    if groups and not idle:
         raise UsageError(
-            "; ".join(f"the hosts in {one.directory} are in use by {', '.join(one.users)}" for one in found),
-            remedy=f"To end them nevertheless: onethrone {command} down --dir {found[0].directory}",
+            "; ".join(f"the hosts in {group.directory} are in use by {', '.join(group.users)}" for group in groups),
+            remedy=f"To remove them anyway: onethrone hosts down --dir {groups[0].directory}",
         )
-    return choose(unused, command)
+    return _only(idle)
 
 
-def _facts(made: Hosts) -> dict[str, object]:
+def _facts(group: Hosts) -> dict[str, object]:
     return {
-        "directory": str(made.directory),
-        "ssh_config": str(made.ssh_config),
-        "hosts": {name: made.addresses.get(name) for name in made.names},
+        "directory": str(group.directory),
+        "ssh_config": str(group.ssh_config),
+        "hosts": {name: group.addresses.get(name) for name in group.names},
     }

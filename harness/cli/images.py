@@ -1,4 +1,4 @@
-"""`onethrone images`: what the hosts of `--hosts containers:5` and `--hosts vms:3` are made of."""
+"""`onethrone hosts images`: the images behind `--hosts containers:5` and `--hosts vms:3`."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ import json
 import click
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli.hosts import JSON
+from onethrone.harness.cli.options import JSON
 from onethrone.harness.hosts.provision.images import Image, Recipe, built
 
 
-@click.group()
+@click.group(short_help="Build, list and remove images for containers and VMs.")
 def images() -> None:
     """Build, list and remove the Debian images for containers and virtual machines.
 
     A run builds the image that it needs, if it is not there.
 
     \b
-      onethrone images build trixie
-      onethrone images build bookworm+zookeeper     with one more package
-      onethrone images build --vm                   for --hosts vms:3
+      onethrone hosts images build trixie
+      onethrone hosts images build bookworm+zookeeper   with one more package
+      onethrone hosts images build --vm                 for --hosts vms:3
       onethrone run --hosts containers:5@trixie
     """
 
@@ -48,23 +48,23 @@ def list_(as_json: bool) -> None:
 @click.argument("name", default="")
 @click.option("--all", "every", is_flag=True, help="Remove all of them.")
 def remove(name: str, every: bool) -> None:
-    """Remove an image, by its name in `onethrone images list`."""
+    """Remove an image, by its name in `onethrone hosts images list`."""
     if not name and not every:
         raise UsageError("no image is named", remedy="Give a name, or --all.")
-    wanted = [image for image in built() if every or image.path.name == name]
-    if not wanted and not every:
-        raise UsageError(f"there is no image {name!r}", remedy="`onethrone images list` shows all.")
-    for image in wanted:
+    selected = [image for image in built() if every or image.path.name == name]
+    if not selected and not every:
+        raise UsageError(f"there is no image {name!r}", remedy="`onethrone hosts images list` shows all.")
+    for image in selected:
         image.remove()
         click.echo(f"{image.path.name} is gone")
 
 
-def _show(found: list[Image], as_json: bool) -> None:
+def _show(selected: list[Image], as_json: bool) -> None:
     if as_json:
-        facts = [{"name": image.path.name, "path": str(image.path), "bytes": image.size_bytes} for image in found]
+        facts = [{"name": image.path.name, "path": str(image.path), "bytes": image.size_bytes} for image in selected]
         click.echo(json.dumps({"images": facts}))
         return
-    for image in found:
+    for image in selected:
         click.echo(f"{image.path.name}  {image.size_bytes / 1e6:.0f} MB")
-    if not found:
+    if not selected:
         click.echo("there are no images")

@@ -1,4 +1,4 @@
-"""Kinds of values that options of several commands take."""
+"""Options, and types of values, that several commands share."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import click
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import files
+from onethrone.harness.common.durations import duration_s
 from onethrone.harness.hosts.ssh import SSH_TRANSPORTS
 from onethrone.harness.results.folder import is_campaign
 
@@ -38,6 +39,8 @@ RESULTS = click.option(
     "--results", type=click.Path(path_type=Path), default=Path("results"), help="The folder that holds all runs."
 )
 
+JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on standard output.")
+
 OWN_HOSTS = click.option(
     "--yes-i-own-these-hosts",
     "own_hosts",
@@ -59,7 +62,7 @@ MAX_DOWN = click.option(
     "--max-down",
     metavar="N",
     type=click.IntRange(1, 99),
-    help="Begin no fault that would leave more than N servers down. A server is down until it has rejoined. If the "
+    help="Start no fault that would leave more than N servers down. A server is down until it has rejoined. If the "
     "plan has a limit too, the lower one holds. Default: no limit.",
 )
 
@@ -103,9 +106,9 @@ class RunPath(click.Path):
             return path
         from onethrone.harness.results import archive
 
-        known = archive.folder_of(path).exists()
+        existed = archive.folder_of(path).exists()
         folder = archive.unpack(path)
-        if not known:
+        if not existed:
             click.echo(f"onethrone: unpacked into {folder}", err=True)
         return folder
 
@@ -128,3 +131,25 @@ def dask_workers(scheduler: str, quiet: bool) -> int:
         raise UsageError(f"--scheduler {scheduler}: {error}", remedy=remedy) from None
     finally:
         notice.cancel()
+
+
+class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in new versions of click only
+    """Seconds, from `90`, `90s`, `10m`, `8h` or `1d`, as in plans.  `least_s` and `most_s` are inclusive."""
+
+    name = "duration"
+
+    def __init__(self, least_s: float = 0.0, most_s: float = 30 * 86_400.0) -> None:
+        self._least_s = least_s
+        self._most_s = most_s
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        if isinstance(value, float):
+            return value
+        option = max(param.opts, key=len) if param is not None else "a length of time"
+        try:
+            seconds = duration_s(str(value), option)
+        except UsageError as error:
+            self.fail(error.message, param, ctx)
+        if not self._least_s <= seconds <= self._most_s:
+            self.fail(f"from {self._least_s:g} s to {self._most_s:g} s, not {value}", param, ctx)
+        return seconds

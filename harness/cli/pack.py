@@ -1,4 +1,4 @@
-"""`onethrone pack RUN` and `onethrone unpack FILE`: a run in one file, and back."""
+"""`onethrone pack RUN`: a run in one file."""
 
 from __future__ import annotations
 
@@ -24,16 +24,6 @@ def pack(run: Path, out: Path | None) -> None:
       onethrone pack results/latest
       onethrone check 20261221T073620Z-zookeeper.zip
 
-    Every command that takes a run also takes this file.
+    Every command that takes a run also takes this file, and unpacks it next to itself.
     """
     click.echo(archive.pack(run, out))
-
-
-@click.command()
-@click.argument("file", type=click.Path(path_type=Path))
-@click.option(
-    "--out", type=click.Path(path_type=Path), help="The folder to make. Default: the file's name without .zip."
-)
-def unpack(file: Path, out: Path | None) -> None:
-    """Unpack a run that was packed, check its files, and print the path of its folder."""
-    click.echo(archive.unpack(file, out))

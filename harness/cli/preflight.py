@@ -8,9 +8,9 @@ from pathlib import Path
 import click
 import msgspec
 
-from onethrone.harness.cli import systems
+from onethrone.harness.cli import system_option
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, SSH, SSH_CONFIG, TRUST
-from onethrone.harness.cli.run import given_trust, source_plan
+from onethrone.harness.cli.run import source_plan, trust_from_options
 from onethrone.harness.common import exit_codes
 from onethrone.harness.hosts.ssh import SshTransport
 from onethrone.harness.plan import checks
@@ -36,7 +36,7 @@ NAME = "preflight"
     "--system",
     metavar="NAME",
     help="The system under test. Default: the plan's, or onethrone.",
-    shell_complete=systems.complete,
+    shell_complete=system_option.complete,
 )
 @click.option(
     "--set",
@@ -82,12 +82,12 @@ def preflight(
     from onethrone.harness.common.progress import Progress
     from onethrone.harness.experiments import preflight as flights
 
-    plan, said = source_plan(plan_path, None, hosts, given_trust(trusted, hosts, ssh_config, system))
+    plan, said = source_plan(plan_path, None, hosts, trust_from_options(trusted, hosts, ssh_config, system))
     reached = msgspec.structs.replace(
         plan.hosts, ssh_config=str(ssh_config or plan.hosts.ssh_config), ssh=ssh or plan.hosts.ssh
     )
     plan = plan.replace(hosts=reached).limited(max_down, never)
-    plan = with_settings(systems.given(plan, system) if system else plan, changes)
+    plan = with_settings(system_option.apply(plan, system) if system else plan, changes)
     checks.check(plan, plan_path or "")
     plan = checks.check(plan.replace(name=system_of(plan).profile().name), plan_path or "")
     plan = plan.replace(hosts=consent.with_consent(plan.hosts, own_hosts))

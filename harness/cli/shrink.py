@@ -22,8 +22,7 @@ import msgspec
 from onethrone.checker.catalog import current_names
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.cli.durations import Duration
-from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, RunPath
+from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration, RunPath
 from onethrone.harness.cli.run import schedule_file
 from onethrone.harness.common import exit_codes, signals
 from onethrone.harness.plan import schema as plans

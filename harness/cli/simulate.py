@@ -19,8 +19,7 @@ import msgspec
 from onethrone.checker.catalog import CODES
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
-from onethrone.harness.cli.durations import Duration
-from onethrone.harness.cli.options import RESULTS, RunPath, dask_workers
+from onethrone.harness.cli.options import RESULTS, Duration, RunPath, dask_workers
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
 from onethrone.harness.common.rerun import rerun_command

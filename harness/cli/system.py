@@ -10,8 +10,8 @@ import click
 
 from onethrone.checker.plural import plural
 from onethrone.harness import UsageError
-from onethrone.harness.cli import systems
-from onethrone.harness.cli.durations import Duration
+from onethrone.harness.cli import system_option
+from onethrone.harness.cli.options import Duration
 from onethrone.harness.common import exit_codes, files
 from onethrone.harness.plan.schema import HostsPlan, Plan, ensemble_of, host_names, system_of
 from onethrone.harness.systems import notation
@@ -59,7 +59,7 @@ def check(name: str, log_path: Path | None, server: int, start_s: float | None) 
     elif start_s is not None:
         raise UsageError(f"--start needs a system's file, and {name} is none", remedy="Give a log with --log.")
     else:
-        under_test = system_of(systems.given(plan, name, where=""))
+        under_test = system_of(system_option.apply(plan, name, where=""))
     text = "" if log_path is None else _text(log_path)
     for line in _promises(under_test) if isinstance(under_test, TomlSystem) else ():
         click.echo(line)

@@ -28,7 +28,7 @@ def main(words: list[str]) -> int:
     parent, what, *rest = words
     _end_with(int(parent))
     if what == "command":
-        from onethrone.harness.cli.onethrone import main as onethrone
+        from onethrone.harness.cli.commands import main as onethrone
 
         onethrone(rest)
     os.nice(10)  # beside runs on hosts, whose servers keep time

@@ -82,12 +82,12 @@ def _is_module(name: str) -> bool:
         return True
 
 
-def unpack(path: Path, out: Path | None = None) -> Path:
-    """Unpack an archive into the new folder `out`, or into `folder_of` it.  Raises UsageError.
+def unpack(path: Path) -> Path:
+    """Unpack an archive into `folder_of` it.  Raises UsageError.
 
     If it was unpacked there before, that folder is taken.
     """
-    folder = out or folder_of(path)
+    folder = folder_of(path)
     partial_path = files.temporary_path(folder)
     try:
         with files.open_file(path) as file, zipfile.ZipFile(file) as archive:
@@ -220,4 +220,4 @@ def _existing_copy(folder: Path, archive: zipfile.ZipFile) -> Path:
             return folder
     except OSError:
         pass
-    raise UsageError(f"{folder} is there already, and is something else; name another folder with --out")
+    raise UsageError(f"{folder} is there already, and is something else; move it, or rename the packed file")

@@ -13,7 +13,7 @@ import re
 import sys
 from pathlib import Path
 
-from onethrone.harness.cli import onethrone
+from onethrone.harness.cli import commands
 from onethrone.harness.experiments.failover import metrics, report
 from onethrone.harness.experiments.failover.metrics import Failover
 from tests.findings.__main__ import HERE
@@ -49,7 +49,7 @@ def main() -> None:
     begun = (folder / metrics.FILE).is_file() and metrics.load(folder).to_go
     what = ["--resume"] if begun else ["--hosts", "lab:3", "--system", SYSTEMS]
     try:
-        onethrone.main(["failover", *what, "--rounds", str(given.rounds), "--results", str(given.results)])
+        commands.main(["failover", *what, "--rounds", str(given.rounds), "--results", str(given.results)])
     except SystemExit as ended:
         if ended.code:
             raise

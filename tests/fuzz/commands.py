@@ -121,11 +121,11 @@ def _peak_bytes() -> int:
 
 def run_case(name: str, box: Box) -> CaseResult:
     """Draws the case and runs it."""
-    from onethrone.harness.cli import onethrone
+    from onethrone.harness.cli import commands
 
     out, err = (io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True) for _ in range(2))
     raised: list[BaseException] = []
-    explained = onethrone._explained
+    explained = commands._explained
 
     def record_error(error: BaseException) -> tuple[int, str]:
         raised.append(error)
@@ -136,7 +136,7 @@ def run_case(name: str, box: Box) -> CaseResult:
     start = time.process_time()
     code: int | None = None
     old = sys.stdout, sys.stderr
-    onethrone._explained = record_error
+    commands._explained = record_error
     try:
         sys.stdout, sys.stderr = out, err
         signal.setitimer(signal.ITIMER_PROF, CPU_S)
@@ -150,7 +150,7 @@ def run_case(name: str, box: Box) -> CaseResult:
         signal.setitimer(signal.ITIMER_PROF, 0)
         signal.setitimer(signal.ITIMER_REAL, 0)
         sys.stdout, sys.stderr = old
-        onethrone._explained = explained
+        commands._explained = explained
     took, peak = time.process_time() - start, _peak_bytes()
     long = next((error for error in raised if isinstance(error, TooLong)), None)
     error = long or (raised[-1] if raised else None)

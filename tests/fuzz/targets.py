@@ -30,9 +30,9 @@ class Target(NamedTuple):
 
 def onethrone(arguments: list[str], box: Box) -> int:
     """The command line, in this process.  SystemExit has its code."""
-    from onethrone.harness.cli import onethrone
+    from onethrone.harness.cli import commands
 
-    onethrone.main(arguments)
+    commands.main(arguments)
     raise AssertionError
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from onethrone.harness.cli.onethrone import onethrone
+from onethrone.harness.cli.commands import onethrone
 from tests.fuzz.commands import TARGETS, cases
 from tests.fuzz.tool_targets import GROUPS
 
@@ -17,7 +17,10 @@ def test_every_command_has_a_target() -> None:
         assert name in TARGETS
         command = onethrone.get_command(context, name)
         if isinstance(command, click.Group):
-            assert set(command.commands) == set(GROUPS[name])
+            assert set(command.commands) == {
+                *GROUPS[name],
+                *(key.split()[1] for key in GROUPS if key.startswith(f"{name} ")),
+            }
 
 
 def test_mutated_input_of_every_command_is_accepted_or_refused_with_a_clear_error(tmp_path: Path) -> None:

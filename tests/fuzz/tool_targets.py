@@ -122,7 +122,7 @@ def _pack(box: Box) -> list[str]:
 
 
 def _unpack(box: Box) -> list[str]:
-    """An archive with a mutated name, list of checksums, or bytes.  `check` unpacks it too."""
+    """An archive with a mutated name, list of checksums, or bytes."""
     rng = box.rng
     choice = rng.randrange(4)
     name = box.word().encode(errors="replace").decode() if choice == 0 else "n1/server.log"
@@ -138,7 +138,7 @@ def _unpack(box: Box) -> list[str]:
         at = rng.choice((0, archive.start_dir))
         data = data[:at] + by_bytes(rng, data[at:])
     path = box.write("run.zip", data) if rng.randrange(10) else box.word()
-    return rng.choice((["check", path], ["unpack", path], ["unpack", path, f"--out={rng.choice(('a/b', '.'))}"]))
+    return ["check", path]
 
 
 # ---- TOML systems ----------------------------------------------------------------------------------------------------
@@ -214,13 +214,12 @@ _DOWN: Options = {"--dir": ["lab"], "--json": None}
 GROUPS: dict[str, dict[str, Options]] = {
     "hosts": {
         "check": {"--hosts": ["lab:3", "n1,n2"], "--plan": [], "--ssh-config": []},
-        "clean": {**_HEAL, "--ssh-config": []},
         "up": {**_DOWN, "--hosts": ["containers:3@trixie+zookeeper", "vms:2"]},
         "down": _DOWN,
         "list": {"--json": None},
+        "shell": {"--dir": []},
     },
-    "lab": {"up": {**_DOWN, "--hosts": ["3"]}, "down": _DOWN, "list": {"--json": None}, "shell": {"--dir": []}},
-    "images": {"build": {"--json": None, "--vm": None}, "list": {"--json": None}, "remove": {"--all": None}},
+    "hosts images": {"build": {"--json": None, "--vm": None}, "list": {"--json": None}, "remove": {"--all": None}},
     "system": {"check": {"--server": ["2", "9"], "--start": ["1s"], "--log": []}},
 }
 """The options of each sub-command."""
@@ -229,11 +228,15 @@ GROUPS: dict[str, dict[str, Options]] = {
 def _of_group(group: str, box: Box) -> list[str]:
     name, choices = box.rng.choice(list(GROUPS[group].items()))
     argument = box.rng.choice((box.word(), f"trixie+{box.word()}", "old"))
-    return [group, name, *box.options(choices), *([argument] if name in ("build", "remove", "shell") else [])]
+    return [*group.split(), name, *box.options(choices), *([argument] if name in ("build", "remove", "shell") else [])]
 
 
 def _heal(box: Box) -> list[str]:
     return ["heal", "-F", box.write("ssh_config", box.changed(SSH_CONFIG, "text")), *box.options(_HEAL)]
+
+
+def _list(box: Box) -> list[str]:
+    return ["list", box.rng.choice(("systems", "faults", "bugs", box.word())), *box.options({"--json": None})]
 
 
 def _completion(box: Box) -> list[str]:
@@ -247,9 +250,10 @@ TARGETS = {
     "preflight": Target(5, _preflight, onethrone),
     "compare": Target(5, _compare, onethrone),
     "pack": Target(1, _pack, onethrone),
-    "unpack": Target(6, _unpack, onethrone),
+    "check PACK": Target(6, _unpack, onethrone),
     "system": Target(10, _system, onethrone),
     "heal": Target(3, _heal, onethrone),
+    "list": Target(1, _list, onethrone),
     "completion": Target(1, _completion, onethrone),
-    **{group: Target(2, partial(_of_group, group), onethrone) for group in ("hosts", "lab", "images")},
+    **{group: Target(2, partial(_of_group, group), onethrone) for group in ("hosts", "hosts images")},
 }

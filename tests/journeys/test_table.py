@@ -15,8 +15,8 @@ import pytest
 
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
+from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.cli.export import FORMATS
-from onethrone.harness.cli.onethrone import onethrone as program
 from onethrone.harness.cli.options import RunPath
 from onethrone.harness.serve.server import serving
 from onethrone.nemesis import schedule as schedules
@@ -85,8 +85,7 @@ def prints_markdown(result: Ended, run: Run) -> None:
 
 
 def keeps_the_verdict_when_unpacked(result: Ended, run: Run) -> None:
-    folder = onethrone("unpack", result.expect(0).stdout.strip()).expect(0).stdout.strip()
-    gives_the_verdict(onethrone("check", folder), run)
+    gives_the_verdict(onethrone("check", result.expect(0).stdout.strip()), run)
 
 
 def exports_every_op(result: Ended, run: Run) -> None:
@@ -179,7 +178,7 @@ COLUMNS = {
 RELEASES = {"many groups": "2.12.3,2.12.4"}
 """For `bisect`; those of pysyncobj for all other kinds."""
 
-TAKE_NO_RUN = {"explore", "campaign", "failover", "preflight", "lab", "hosts", "heal", "images", "system", "completion"}
+TAKE_NO_RUN = {"explore", "campaign", "failover", "preflight", "hosts", "heal", "list", "system", "completion"}
 
 # ---- the cells -------------------------------------------------------------------------------------------------------
 
@@ -278,7 +277,7 @@ def test_every_kind_has_a_cell_in_every_column() -> None:
 
 def test_every_command_has_a_column_or_takes_no_run() -> None:
     context = click.Context(program)
-    with_cells = {column.line.split()[0] for column in COLUMNS.values()} | {"serve", "unpack"}
+    with_cells = {column.line.split()[0] for column in COLUMNS.values()} | {"serve"}
     assert set(program.list_commands(context)) == with_cells | TAKE_NO_RUN
     for name in TAKE_NO_RUN:
         entry = program.get_command(context, name)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from markupsafe import Markup
 
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.serve.server import serving
 from tests.support.serving import get
 

@@ -13,7 +13,7 @@ from onethrone.harness.campaign.compare import compare, failure_p_value, table
 from onethrone.harness.campaign.coverage import Coverage, Histogram
 from onethrone.harness.campaign.outcome import Failure, Signature
 from onethrone.harness.campaign.plan import VIOLATION, Target
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from tests.support.campaign_folders import PLAN_OF_ONE, broke, night
 
 FELL = broke("epoch-decreased", "n1's accepted epoch fell from 2 (op 56) to 0 (op 70)")

@@ -20,7 +20,7 @@ from onethrone.harness.campaign import journal
 from onethrone.harness.campaign.plan import load
 from onethrone.harness.campaign.totals import TIME_UP
 from onethrone.harness.cli.campaign import _begin
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from tests.support.campaigns import (
     ONETHRONE,
     PLANTED,

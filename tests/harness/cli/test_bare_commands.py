@@ -2,36 +2,41 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterator
 from pathlib import Path
 
 import click
 import pytest
 
-from onethrone.harness.cli.onethrone import onethrone
+from onethrone.harness.cli.commands import onethrone
 from tests.support.outputs import command
 
 NEED_NOTHING = {
-    *("simulate", "explore", "failover", "serve", "lab up", "lab down", "lab list"),
-    *("hosts down", "hosts list", "images build", "images list"),
+    *("simulate", "explore", "failover", "serve"),
+    *("hosts down", "hosts list", "hosts images build", "hosts images list"),
 }
 ASK_FOR = {
-    **dict.fromkeys(("run", "preflight", "heal", "hosts check", "hosts clean"), "--hosts"),
+    **dict.fromkeys(("run", "preflight", "heal", "hosts check"), "--hosts"),
     "campaign": "--init",
     "bisect": "--versions",
-    "images remove": "--all",
+    "hosts images remove": "--all",
 }
 """All others print their usage."""
 
 
-def names() -> list[str]:
-    context, found = click.Context(onethrone), [""]
-    for name in onethrone.list_commands(context):
-        group = onethrone.get_command(context, name)
-        found += [name, *(f"{name} {word}" for word in getattr(group, "commands", ()))]
-    return [name for name in found if name not in NEED_NOTHING]
+def names(group: click.Command = onethrone, name: str = "") -> Iterator[str]:
+    if name not in NEED_NOTHING:
+        yield name
+    if isinstance(group, click.Group):
+        context = click.Context(group)
+        for word in group.list_commands(context):
+            subcommand = group.get_command(context, word)
+            assert subcommand is not None
+            yield from names(subcommand, f"{name} {word}".strip())
 
 
-@pytest.mark.parametrize("name", names())
+@pytest.mark.parametrize("name", list(names()))
 def test_a_command_without_its_arguments_explains_itself(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -42,3 +47,25 @@ def test_a_command_without_its_arguments_explains_itself(
     assert ASK_FOR.get(name, f"Usage: onethrone {name}") in err
     assert not err.startswith("onethrone: ["), "it names a table, but there is no plan"
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("name", "replacement"), [("lab", "hosts up"), ("images", "hosts images"), ("export", "--to"), ("unpack", "check")]
+)
+def test_a_command_of_0_2_names_its_replacement(
+    name: str, replacement: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    code, out, err = command(capsys, name, "anything")
+    assert (code, out, replacement in err) == (254, "", True)
+
+
+@pytest.mark.parametrize(
+    ("subject", "example"), [("systems", "etcd"), ("faults", "partition"), ("bugs", "half-quorum")]
+)
+def test_list_names_and_describes_each(subject: str, example: str, capsys: pytest.CaptureFixture[str]) -> None:
+    rows = json.loads(command(capsys, "list", subject, "--json")[1])[subject]
+    assert example in [row["name"] for row in rows]
+    assert len({row["description"] for row in rows if row["description"]}) == len(rows)
+    code, out, _ = command(capsys, "list", subject)
+    assert code == 0
+    assert {row["name"] for row in rows} <= {line.split()[0] for line in out.splitlines() if line.strip()}

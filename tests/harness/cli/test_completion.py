@@ -14,7 +14,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from onethrone.harness.cli.onethrone import onethrone
+from onethrone.harness.cli.commands import onethrone
 from tests.support.terminal import Terminal
 
 BIN = Path(sys.executable).parent
@@ -102,7 +102,7 @@ def test_bash_completes_commands_options_bugs_kinds_systems_and_runs(bash: Shell
     bash.completes("onethrone run --system zoo", "--system zookeeper")
     bash.completes("onethrone check results/n", "onethrone check results/nightly/20261127T1")
     bash.completes("onethrone check pl", "onethrone check plans/")  # no run's folder: files, as everywhere
-    bash.completes("onethrone lab sh", "onethrone lab shell")
+    bash.completes("onethrone hosts sh", "onethrone hosts shell")
     bash.offers("onethrone replay ", "results/latest", "results/simulated/20261127T200000Z")
 
 

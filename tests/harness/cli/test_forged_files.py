@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness.campaign import report
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.serve import pages
 from onethrone.harness.serve.catalog import Catalog, Query
 from onethrone.harness.serve.tree import Tree

@@ -28,7 +28,7 @@ BEGIN = """if True:
 @pytest.mark.parametrize(
     "module",
     [
-        "onethrone.harness.cli.onethrone",
+        "onethrone.harness.cli.commands",
         "click",
         "onethrone.harness.cli.options",
         "onethrone.harness.cli.simulate",

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.cli import onethrone
+from onethrone.harness.cli import commands
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from onethrone.node.agent.agent import Agent, EventsFile
@@ -28,7 +28,7 @@ HALF = b'{"faults": [{"id": "\\ud800", "kind": "kill", "at_s": 1}]}'
 def refused(capsys: pytest.CaptureFixture[str], *words: object) -> str:
     """What the command says, having refused its input."""
     with pytest.raises(SystemExit) as ended:
-        onethrone.main([*map(str, words)])
+        commands.main([*map(str, words)])
     said = capsys.readouterr()
     assert ended.value.code == 254, said.err
     for raw in ("recursion", "codec", "Traceback", "Error(", "ValueError", "object at 0x"):
@@ -168,7 +168,7 @@ def test_a_journal_whose_fields_are_of_other_kinds_is_damaged_or_differs(
     assert old in data
     path.write_bytes(chained(data.replace(old, new, 1).splitlines()))
     with pytest.raises(SystemExit) as ended:
-        onethrone.main(["replay", "--server", "n1", str(run)])
+        commands.main(["replay", "--server", "n1", str(run)])
     assert ended.value.code in (1, 254), capsys.readouterr()
 
 

@@ -14,7 +14,7 @@ import pytest
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
 from onethrone.harness.cli import run
-from onethrone.harness.cli.onethrone import main, onethrone
+from onethrone.harness.cli.commands import main, onethrone
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import EnsemblePlan, HostsPlan, NemesisPlan, Plan, TimePlan, ensemble_of, system_of
 from onethrone.harness.results.folder import RunFolder

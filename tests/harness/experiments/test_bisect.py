@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.checker.verdict import check
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.bisect import runner
 from onethrone.harness.experiments.bisect.bisection import Bisection, Outcome, Release, ReleaseRun, outcome_of

@@ -14,8 +14,8 @@ import pytest
 
 from onethrone.checker.history import Op
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.cli.commands import main
 from onethrone.harness.cli.failover import _asked
-from onethrone.harness.cli.onethrone import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.experiments.failover import metrics, page, ranks, report
 from onethrone.harness.experiments.failover.baseline import Baseline, judge

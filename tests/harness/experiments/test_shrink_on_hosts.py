@@ -14,7 +14,7 @@ import pytest
 
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.experiments import shrink as on_hosts
 from onethrone.harness.experiments.shrink import ShrunkOnHosts, shrink_on_hosts
 from onethrone.harness.plan.file import load

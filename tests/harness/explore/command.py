@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 
 
 def explore(*words: object) -> int:

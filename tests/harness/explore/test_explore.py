@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import HarnessError
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.explore import server_states, shard, state_space
 from onethrone.harness.explore.counterexample import PathRunner
 from onethrone.harness.explore.search import Exploration

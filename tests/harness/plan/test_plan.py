@@ -40,13 +40,13 @@ def test_a_plan_written_out_and_read_again_is_the_same_plan(tmp_path: Path) -> N
 
 
 def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path: Path) -> None:
-    text = "sed = 1\n[hosts]\nmake = 'lab:5'\n[ensemble]\ntick_mss = 5\n[time]\nlimit_s = 'long'\n"
+    text = "sed = 1\n[hosts]\nmake = 'lab:5'\n[system.onethrone]\ntick_mss = 5\n[time]\nlimit_s = 'long'\n"
     with pytest.raises(UsageError) as caught:
         load(write(tmp_path, text))
     message = str(caught.value)
     assert "plan.toml" in message
     assert "sed: there is no such key (did you mean seed?)" in message
-    assert "[ensemble] tick_mss: there is no such key (did you mean tick_ms?)" in message
+    assert "[system.onethrone] tick_mss: there is no such key (did you mean tick_ms?)" in message
     assert "limit_s" in message
     assert "[time] limit_s: needs seconds, or a length of time as in 90s, 10m, 8h or 1d, not 'long'" in message
     assert all(line.startswith(f"{tmp_path}") for line in message.splitlines()), "one problem a line"
@@ -99,8 +99,8 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
             "cannot be in one run: for disk-full",
         ),
         ("[hosts]\nmake = 'lab:3'\n[workload]\nrate_per_s = 1e9", "rate_per_s"),
-        ("[hosts]\nmake = 'lab:3'\n[ensemble]\nclient_port = 2888", "three different ports"),
-        ("[hosts]\nmake = 'lab:3'\n[ensemble]\nclient_port = 70000", "client_port: above 0, at most 65535"),
+        ("[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 2888", "three different ports"),
+        ("[hosts]\nmake = 'lab:3'\n[system.onethrone]\nclient_port = 70000", "client_port: above 0, at most 65535"),
         ("[hosts]\nmake = 'lab:3'\n[bounds]\nconvergence_s = -1", "convergence_s: from 0"),
         ("seed = -1\n[hosts]\nmake = 'lab:3'", "seed: from 0"),
         ("system = 'consul'\n[hosts]\nmake = 'lab:3'", "there is no 'consul'"),
@@ -147,12 +147,27 @@ def test_the_settings_of_a_system_stand_in_its_own_table(tmp_path: Path) -> None
     assert (plan.system, plan.system_settings) == ("zookeeper", ReleaseSettings(tick_ms=200))
 
 
-def test_a_plan_of_version_0_1_has_them_in_the_table_ensemble(tmp_path: Path) -> None:
-    text = "system = 'zookeeper'\n[ensemble]\ntick_ms = 200\nclient_port = 2182\nobservers = ['n4']\n"
-    plan = load(write(tmp_path, text))
-    assert plan.system_settings == ReleaseSettings(tick_ms=200, client_port=2182)
-    assert plan.ensemble.observers == ("n4",)
-    assert load(write(tmp_path, plan.to_toml())) == plan
+OLD_KEYS = "system = 'zookeeper'\n[hosts]\nlab = 4\noutside = ''\n[ensemble]\ntick_ms = 200\nobservers = ['n4']\n"
+
+
+def test_an_old_key_in_a_plan_that_a_user_wrote_names_the_new_one(tmp_path: Path) -> None:
+    with pytest.raises(UsageError) as caught:
+        load(write(tmp_path, OLD_KEYS))
+    assert [line.partition("plan.toml:")[2] for line in str(caught.value).splitlines()] == [
+        '3: [hosts] lab: this key is now called make, as in make = "lab:5"',
+        "4: [hosts] outside: this key is now called power_command",
+        "6: [ensemble] tick_ms: this key now belongs in [system.zookeeper]",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("neighbor", "hosts"),
+    [("history.jsonl", plans.HostsPlan(make="lab:4")), ("simulated.json", plans.HostsPlan(simulated=4))],
+)
+def test_a_plan_in_the_folder_of_an_old_run_is_upgraded(neighbor: str, hosts: plans.HostsPlan, tmp_path: Path) -> None:
+    (tmp_path / neighbor).touch()
+    plan = load(write(tmp_path, OLD_KEYS))
+    assert (plan.hosts, plan.system_settings, plan.ensemble.observers) == (hosts, ReleaseSettings(tick_ms=200), ("n4",))
 
 
 def test_settings_that_are_the_defaults_are_no_settings(tmp_path: Path) -> None:
@@ -194,7 +209,7 @@ NAME_ONE = 'system: name one system, as in system = "onethrone" or [system.oneth
         ("[system.onethrone]\ntick_ms = 'x'", ["[system.onethrone] tick_ms: needs a whole number, not the string 'x'"]),
         (
             "[system.onethrone]\ntick_ms = 5\n[ensemble]\ntick_ms = 5",
-            ["[ensemble] tick_ms: stands in [system.onethrone], too; leave it out"],
+            ["[ensemble] tick_ms: this key now belongs in [system.onethrone]"],
         ),
         ("ensemble = 7", ["ensemble: needs a table, not 7"]),
         ("[hosts]\nssh = 'telnet'", ["[hosts] ssh: needs 'paramiko' or 'openssh', not the string 'telnet'"]),

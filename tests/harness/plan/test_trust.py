@@ -24,7 +24,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign import journal
 from onethrone.harness.campaign import plan as campaigns
 from onethrone.harness.campaign.totals import read_totals
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.common import origin
 from onethrone.harness.common.toml import hints_of
 from onethrone.harness.experiments.bisect.bisection import Bisection, Release

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.report.markdown import fenced, text
 from tests.support.campaign_folders import broke, night
 from tests.support.paths import HISTORIES

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.results.folder import RunFolder
 from onethrone.harness.runs.run import judge

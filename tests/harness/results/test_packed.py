@@ -1,4 +1,4 @@
-"""`onethrone pack` and `unpack`: a run in one file, the same bytes each time, and hostile archives refused."""
+"""`onethrone pack`: a run in one file, the same bytes each time, and hostile archives refused."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.results import archive as packed
 from tests.support.paths import HISTORIES
 
@@ -76,7 +76,7 @@ def test_a_folder_that_is_something_else_is_never_touched(
     file = packed.pack(run, tmp_path / "a.zip")
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / "mine").write_text("mine")
-    assert onethrone("unpack", file) == 254
+    assert onethrone("check", file) == 254
     assert "is there already, and is something else" in capsys.readouterr().err
     assert files_of(tmp_path / "a") == {"mine": b"mine"}
 

@@ -11,7 +11,7 @@ import pytest
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import host_check
 from onethrone.harness.campaign.plan import CampaignPlan, HostsSection, hosts_of, with_consent
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.plan.schema import HostsPlan, Plan
 from onethrone.harness.runs import consent

@@ -13,7 +13,7 @@ import pytest
 from onethrone.checker import catalog
 from onethrone.checker.inconclusive import NO_FAULT
 from onethrone.harness import UsageError
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.shrink import case_file
 from onethrone.harness.shrink.catalogue import page
 from onethrone.harness.simulator import trials

@@ -20,7 +20,7 @@ from onethrone.harness import UsageError
 from onethrone.harness.campaign import follow_up
 from onethrone.harness.campaign.journal import Job
 from onethrone.harness.campaign.plan import SIMULATOR
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.report.narrative import story
 from onethrone.harness.results import explanation
 from onethrone.harness.shrink import NotReproduced, ShrinkResult, case_file, shrink

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.cli.run import source_plan
 from onethrone.harness.plan.schema import BoundsPlan, EnsemblePlan, HostsPlan, Plan
 from onethrone.harness.simulator.branching import RunRecipe

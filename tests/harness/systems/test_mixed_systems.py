@@ -12,8 +12,8 @@ import pytest
 from onethrone.checker.summary import name_systems
 from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.cli import systems as option
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli import system_option as option
+from onethrone.harness.cli.commands import main
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
@@ -191,7 +191,7 @@ def test_a_mix_that_cannot_be_is_refused_with_its_line(
 )
 def test_the_option_changes_the_systems_that_it_names(words: str, system: str, by_host: dict[str, str]) -> None:
     plan = Plan(system_settings=ZooKeeperSettings(tick_ms=300), hosts=HostsPlan(systems={"n3": "zookeeper"}))
-    found = option.given(plan, words)
+    found = option.apply(plan, words)
     assert (found.system, found.hosts.systems) == (system, by_host)
     assert isinstance(found.system_settings, ZooKeeperSettings)
     assert found.system_settings.tick_ms == 300, "both have this setting"
@@ -211,7 +211,7 @@ def test_the_option_changes_the_systems_that_it_names(words: str, system: str, b
 )
 def test_an_option_that_makes_no_sense_is_refused(words: str, says: str) -> None:
     with pytest.raises(UsageError) as caught:
-        option.given(Plan(), words)
+        option.apply(Plan(), words)
     assert str(caught.value).startswith("--system: ")
     assert says in str(caught.value)
 

@@ -9,8 +9,8 @@ import pytest
 
 from onethrone.harness import UsageError
 from onethrone.harness.campaign import plan as campaigns
-from onethrone.harness.cli import failover, systems
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli import failover, system_option
+from onethrone.harness.cli.commands import main
 from onethrone.harness.plan import checks
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan, system_name, system_of
@@ -23,11 +23,11 @@ LAB = Plan(hosts=HostsPlan(make="lab:3"))
 
 
 def from_option(text: str) -> Plan:
-    return systems.given(LAB, text)
+    return system_option.apply(LAB, text)
 
 
 def from_failover(text: str) -> Plan:
-    return failover._plan(LAB, systems.ensembles(f"etcd,{text}")[1])
+    return failover._plan(LAB, system_option.ensembles(f"etcd,{text}")[1])
 
 
 def from_plan(text: str) -> Plan:

@@ -262,5 +262,5 @@ def test_the_lease_undoes_what_a_killed_controller_did_and_clean_removes_its_fil
     assert any("cut off" in reason for reason in check(site.box.home / "killed" / "latest").reasons)
     goes("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * lease_s)
     until_it_ends(controller, 60)
-    assert site.box.onethrone("hosts", "clean", *site.given).count("is undone and removed") == len(HOSTS)
+    assert site.box.onethrone("heal", *site.given).count("is undone and removed") == len(HOSTS)
     assert site.seen(FILES) == ""

@@ -204,27 +204,27 @@ def onethrone(*words: str) -> subprocess.CompletedProcess[str]:
 
 def test_a_standing_lab_outlives_the_command_that_made_it_until_it_is_ended(tmp_path: Path) -> None:
     at = str(tmp_path / "lab")
-    up = onethrone("lab", "up", "--hosts", "2", "--dir", at, "--json")
+    up = onethrone("hosts", "up", "--hosts", "lab:2", "--dir", at, "--json")
     assert up.returncode == 0, up.stderr
     try:
         assert json.loads(up.stdout)["hosts"] == {"n1": "10.42.0.1", "n2": "10.42.0.2"}
-        listed = json.loads(onethrone("lab", "list", "--json").stdout)["labs"]
+        listed = json.loads(onethrone("hosts", "list", "--json").stdout)["hosts"]
         assert [(one["directory"], one["ephemeral"]) for one in listed if one["directory"] == at] == [(at, False)]
-        assert at in onethrone("lab", "list").stdout
-        assert onethrone("lab", "shell", "n2", "--dir", at, "hostname").stdout == "n2\n"
-        again = onethrone("lab", "up", "--dir", at)
+        assert at in onethrone("hosts", "list").stdout
+        assert onethrone("hosts", "shell", "n2", "--dir", at, "hostname").stdout == "n2\n"
+        again = onethrone("hosts", "up", "--dir", at)
         assert (again.returncode, "a lab is here already" in again.stderr) == (254, True)
-        unknown = onethrone("lab", "shell", "n9", "--dir", at)
+        unknown = onethrone("hosts", "shell", "n9", "--dir", at)
         assert (unknown.returncode, "n1, n2" in unknown.stderr) == (254, True)
         supervisor = Lab.open(at).supervisor_pid
     finally:
-        down = onethrone("lab", "down", "--dir", at)
+        down = onethrone("hosts", "down", "--dir", at)
     assert down.returncode == 0, down.stderr
     assert list(tmp_path.iterdir()) == []
     with contextlib.suppress(OSError):  # it has gone altogether
         assert Path(f"/proc/{supervisor}/cmdline").read_bytes() == b"", "no more than a zombie is left"
     for words in (["down"], ["shell", "n1"]):
-        gone = onethrone("lab", *words, "--dir", at)
+        gone = onethrone("hosts", *words, "--dir", at)
         assert gone.returncode == 254
         assert "no hosts are up here" in gone.stderr
         assert "Traceback" not in gone.stderr
@@ -232,7 +232,7 @@ def test_a_standing_lab_outlives_the_command_that_made_it_until_it_is_ended(tmp_
 
 IN_USE = """
 import contextlib, io, os, subprocess, sys, time
-from onethrone.harness.cli.onethrone import main
+from onethrone.harness.cli.commands import main
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.ssh.remote import Remote
 
@@ -246,16 +246,16 @@ def onethrone(*words):
 
 place = sys.argv[1] + "/made"
 with registry.hosts_for(registry.parse("lab:1")):
-    onethrone("lab", "down")
-onethrone("lab", "down")
-onethrone("lab", "up", "--hosts", "1", "--dir", place)
+    onethrone("hosts", "down")
+onethrone("hosts", "down")
+onethrone("hosts", "up", "--hosts", "lab:1", "--dir", place)
 with Remote("n1", place + "/ssh_config") as remote:
     remote.connect()
-    onethrone("lab", "list")
-    onethrone("lab", "down")
+    onethrone("hosts", "list")
+    onethrone("hosts", "down")
     with registry.hosts_for(registry.parse("lab:1")):
         remote.close()
-        onethrone("lab", "down")
+        onethrone("hosts", "down")
 print(os.path.exists(place))
 """
 
@@ -288,7 +288,7 @@ def test_without_a_directory_only_a_lab_that_nobody_uses_is_ended(tmp_path: Path
     me = f"process 1 ({Path(sys.executable).name} -c"
     assert made_by_a_run.startswith("down 254 onethrone: the hosts in /var/tmp/onethrone-lab-")
     assert f"are in use by {me}" in made_by_a_run
-    assert "To end them nevertheless: onethrone lab down --dir /var/tmp/onethrone-lab-" in made_by_a_run
+    assert "To remove them anyway: onethrone hosts down --dir /var/tmp/onethrone-lab-" in made_by_a_run
     assert none_up.startswith("down 254 onethrone: no hosts are up")
     assert up.startswith(f"up 0 n1 is up in {tmp_path}/made")
     assert listed.startswith(f"list 0 {tmp_path}/made 1 host in use by {me}")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli import main, systems
+from onethrone.harness.cli import main, system_option
 from onethrone.harness.plan import document
 from onethrone.harness.plan.file import load, save
 from onethrone.harness.plan.schema import Plan
@@ -374,7 +374,7 @@ def test_the_command_line_takes_any_path(tmp_path: Path) -> None:
     path = tmp_path / "me@here,n3=x/thing.toml"
     path.parent.mkdir()
     path.write_text(THING)
-    assert systems.given(Plan(), str(path)).system == str(path)
+    assert system_option.apply(Plan(), str(path)).system == str(path)
 
 
 def test_a_plan_takes_the_file_along(tmp_path: Path) -> None:

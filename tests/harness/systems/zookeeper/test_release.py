@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from onethrone.harness.cli import systems
+from onethrone.harness.cli import system_option
 from onethrone.harness.cli.run import run
 from onethrone.harness.plan.file import load
 from onethrone.harness.plan.schema import HostsPlan, Plan
@@ -101,7 +101,9 @@ def test_settings_are_set_on_the_command_line_and_refused_there(tmp_path: Path) 
 def test_a_plan_for_the_other_system_keeps_the_settings_that_both_have(system: str, tmp_path: Path) -> None:
     other = {"onethrone": "zookeeper", "zookeeper": "onethrone"}[system]
     settings = {"onethrone": ZooKeeperSettings(tick_ms=200), "zookeeper": ReleaseSettings(tick_ms=200)}
-    plan = systems.given(Plan(system=other, system_settings=settings[other], hosts=HostsPlan(simulated=3)), system)
+    plan = system_option.apply(
+        Plan(system=other, system_settings=settings[other], hosts=HostsPlan(simulated=3)), system
+    )
     assert plan.system_settings == settings[system]
     (tmp_path / "plan.toml").write_text(plan.to_toml())
     assert load(tmp_path / "plan.toml").system_settings == settings[system]

@@ -18,7 +18,7 @@ from onethrone.harness.systems.notation import EnsembleSpec, SystemSpec
 OPTION = "--system"
 
 
-def given(plan: Plan, text: str, where: str = OPTION) -> Plan:
+def apply(plan: Plan, text: str, where: str = OPTION) -> Plan:
     """The plan with the one ensemble that the option names.  Raises UsageError."""
     with _in_option(text, where):
         ensemble = notation.parse_ensemble(text)

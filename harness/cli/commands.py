@@ -1,4 +1,4 @@
-"""The command `onethrone`.
+"""The command `onethrone`: its sub-commands, and how errors become messages and exit codes.
 
 Sub-commands are imported when they are called: `--help` must not wait for paramiko and networkx (0.3 s).
 """
@@ -12,7 +12,7 @@ import json
 import os
 import sys
 import traceback
-from typing import TYPE_CHECKING, Any, NamedTuple, TextIO, cast
+from typing import TYPE_CHECKING, Any, TextIO, cast
 
 import click
 
@@ -26,111 +26,67 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 
-class _CommandEntry(NamedTuple):
-    """A command: the module and the attribute that it is, and a line about it."""
+_SECTIONS = {
+    "Test your system": {
+        "run": "Run a cluster on hosts, inject faults, and judge the result.",
+        "preflight": "Test a cluster with six faults before it goes live.",
+        "failover": "Measure how long a cluster has no leader after a fault.",
+        "campaign": "Run tests all night, and get one report in the morning.",
+        "system": "Check a TOML file that describes your system.",
+        "list": "List the systems, the faults, or the planted bugs.",
+    },
+    "Look at results": {
+        "check": "Judge a run's history again.",
+        "report": "Write a run's report, or export the run to another tool.",
+        "serve": "Browse runs and campaigns, including those in progress.",
+        "compare": "Compare two campaigns: failures, coverage, election times.",
+    },
+    "Reproduce a failure": {
+        "shrink": "Find the smallest schedule of faults that still fails.",
+        "bisect": "Find the release that fixed or introduced a bug.",
+        "pack": "Pack a run into one file, to send it to a colleague.",
+    },
+    "Hosts and your shell": {
+        "hosts": "Check hosts, or create throwaway hosts that outlive a run.",
+        "heal": "Undo everything that runs did to your hosts.",
+        "completion": "Set up tab completion in your shell.",
+    },
+    "Only for Onethrone's own election server": {
+        "simulate": "Run it in a deterministic simulator, over many seeds.",
+        "explore": "Try every order of events, within bounds.",
+        "replay": "Replay each server's recorded inputs, and compare the outputs.",
+    },
+}
+"""The commands, as --help lists them.  Each is defined in the module of its name in this package."""
+_SUMMARIES = {name: summary for section in _SECTIONS.values() for name, summary in section.items()}
 
-    name: str
-    module: str
-    attribute: str
-    about: str
-
-
-_ENTRIES = (
-    _CommandEntry(
-        "run", "onethrone.harness.cli.run", "run", "Run a cluster on hosts, inject faults, and judge what happened."
-    ),
-    _CommandEntry("check", "onethrone.harness.cli.check", "command", "Judge a history again."),
-    _CommandEntry("report", "onethrone.harness.cli.report", "report", "Write a run's HTML report again."),
-    _CommandEntry(
-        "simulate",
-        "onethrone.harness.cli.simulate",
-        "simulate_command",
-        "Run our election server in a simulator, a minute in a fraction of a second.",
-    ),
-    _CommandEntry(
-        "explore",
-        "onethrone.harness.cli.explore",
-        "explore",
-        "Try every order of events within bounds, on the same protocol core.",
-    ),
-    _CommandEntry(
-        "campaign",
-        "onethrone.harness.cli.campaign",
-        "campaign",
-        "Run through the night, on hosts and in the simulator, and report in the morning.",
-    ),
-    _CommandEntry(
-        "failover",
-        "onethrone.harness.cli.failover",
-        "failover",
-        "Measure how long a cluster has no leader after a fault, and whether that got worse.",
-    ),
-    _CommandEntry(
-        "preflight",
-        "onethrone.harness.cli.preflight",
-        "preflight",
-        "Test a cluster with six faults before it goes live.",
-    ),
-    _CommandEntry(
-        "replay",
-        "onethrone.harness.cli.replay",
-        "replay",
-        "Feed each server's recorded inputs through the protocol core again.",
-    ),
-    _CommandEntry(
-        "shrink",
-        "onethrone.harness.cli.shrink",
-        "shrink_command",
-        "Find the smallest schedule that breaks the same promise.",
-    ),
-    _CommandEntry(
-        "bisect", "onethrone.harness.cli.bisect", "bisect", "Find the release that fixed or introduced a bug."
-    ),
-    _CommandEntry(
-        "serve",
-        "onethrone.harness.cli.serve",
-        "serve",
-        "Show runs and campaigns in a browser, including those in progress.",
-    ),
-    _CommandEntry("export", "onethrone.harness.cli.export", "export", "Export a run to another tool's format."),
-    _CommandEntry(
-        "compare",
-        "onethrone.harness.cli.compare",
-        "compare",
-        "Compare two campaigns: failures, coverage, times without a leader.",
-    ),
-    _CommandEntry("pack", "onethrone.harness.cli.pack", "pack", "Pack a run into one file, to send it to somebody."),
-    _CommandEntry("unpack", "onethrone.harness.cli.pack", "unpack", "Unpack a run that was packed."),
-    _CommandEntry("lab", "onethrone.harness.cli.lab", "lab", "Make throw-away hosts on this machine."),
-    _CommandEntry(
-        "hosts", "onethrone.harness.cli.hosts", "hosts", "Check what hosts can do; make hosts that outlive a run."
-    ),
-    _CommandEntry("heal", "onethrone.harness.cli.heal", "heal", "Undo everything that runs did to your hosts."),
-    _CommandEntry(
-        "images", "onethrone.harness.cli.images", "images", "Build, list and remove images for containers and VMs."
-    ),
-    _CommandEntry("system", "onethrone.harness.cli.system", "system", "Check a TOML file that describes your system."),
-    _CommandEntry(
-        "completion", "onethrone.harness.cli.completion", "completion", "Set up tab completion in your shell."
-    ),
-)
-_COMMANDS = {entry.name: entry for entry in _ENTRIES}
+_MOVED = {
+    "lab": "Use `onethrone hosts up --hosts lab:5`, `hosts down`, `hosts list` or `hosts shell`.",
+    "images": "Use `onethrone hosts images`.",
+    "export": "Use `onethrone report RUN --to FORMAT`.",
+    "unpack": "Give the packed file to any command that takes a run, such as `onethrone check`.",
+}
+"""The commands of 0.2 that are gone, and what replaces each."""
 
 
 class _Commands(click.Group):
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(_COMMANDS)
+        return list(_SUMMARIES)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in _COMMANDS:
+        if cmd_name in _MOVED and not ctx.resilient_parsing:
+            raise UsageError(f"the command {cmd_name} is gone since 0.3", remedy=_MOVED[cmd_name])
+        if cmd_name not in _SUMMARIES:
             return None
-        _, module, attribute, _ = _COMMANDS[cmd_name]
-        command: click.Command = getattr(importlib.import_module(module), attribute)
+        module = importlib.import_module(f"{__package__}.{cmd_name}")
+        command = next(
+            item for item in vars(module).values() if isinstance(item, click.Command) and item.name == cmd_name
+        )
         _name_values(command)
         if ctx.resilient_parsing:  # a shell asks for completions
-            from onethrone.harness.cli.completion import teach
+            from onethrone.harness.cli.completion import add_completers
 
-            teach(command)
+            add_completers(command)
         return command
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -144,30 +100,33 @@ class _Commands(click.Group):
         """Our own commands come from the table: to complete a name, none of them is imported."""
         from click.shell_completion import CompletionItem
 
-        names = [CompletionItem(name, help=about) for name, _, _, about in _ENTRIES]
+        names = [CompletionItem(name, help=summary) for name, summary in _SUMMARIES.items()]
         return [
             *(item for item in names if item.value.startswith(incomplete)),
             *click.Command.shell_complete(self, ctx, incomplete),
         ]
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, summary) for name, _, _, summary in _ENTRIES])
+        width = max(map(len, _SUMMARIES))
+        for title, section in _SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), summary) for name, summary in section.items()])
 
 
 _METAVARS = {"integer range": "N", "integer": "N", "float range": "SECONDS", "float": "SECONDS", "text": "NAME"}
 
 
 def _name_values(command: click.Command) -> None:
-    """In help, a value is called for what it is, where the option itself does not: `--seed N`, not INTEGER RANGE."""
-    for each in command.commands.values() if isinstance(command, click.Group) else [command]:
-        for param in each.params:
-            if isinstance(param, click.Option) and param.metavar is None and not param.is_flag:
-                param.metavar = _METAVARS.get(param.type.name)
+    """Give options without a metavar a short one: `--seed N`, not INTEGER RANGE."""
+    for param in command.params:
+        if isinstance(param, click.Option) and param.metavar is None and not param.is_flag:
+            param.metavar = _METAVARS.get(param.type.name)
+    for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
+        _name_values(subcommand)
 
 
-def _print_version(ctx: click.Context, param: click.Parameter, wanted: bool) -> None:
-    if wanted and not ctx.resilient_parsing:
+def _print_version(ctx: click.Context, param: click.Parameter, requested: bool) -> None:
+    if requested and not ctx.resilient_parsing:
         from onethrone.harness.results import version
 
         click.echo(f"onethrone {version.full()}")
@@ -188,10 +147,10 @@ def _print_version(ctx: click.Context, param: click.Parameter, wanted: bool) -> 
     help="Show the version and exit.",
 )
 def onethrone() -> None:
-    """Inject faults into a cluster's leader election, and decide from the history which promises held.
+    """Inject faults into a cluster, and check that its leader election is safe and recovers in time.
 
     \b
-      onethrone run --hosts lab:5 --time-limit 60   a minute of faults, here
+      onethrone run --hosts lab:5 --time-limit 60   a minute of faults, locally
       onethrone serve                               browse the results
       onethrone COMMAND --help                      the options of a command
     """
@@ -215,15 +174,15 @@ def _exit_code(arguments: list[str] | None) -> int:
     except click.exceptions.Exit as stop:
         return stop.exit_code
     except BaseException as error:  # noqa: BLE001 - the last resort: a defect of ours must not look like a verdict
-        return _failed(error, "--json" in (sys.argv[1:] if arguments is None else arguments))
+        return _report_error(error, "--json" in (sys.argv[1:] if arguments is None else arguments))
     return result if isinstance(result, int) else VALID
 
 
-def _failed(error: BaseException, as_json: bool) -> int:
+def _report_error(error: BaseException, as_json: bool) -> int:
     """Say why a command ended without a result, and give its exit code."""
     if isinstance(error, OSError) and error.errno == errno.ENAMETOOLONG:  # of an option, a plan or a host
         error = UsageError("the name is too long for a file", where=str(error.filename))
-    code, text = _explained(error)
+    code, text = _exit_code_and_message(error)
     folder = folder_of_error(error)
     with contextlib.suppress(OutputLost):  # the exit code is then all that is left to say it
         if isinstance(error, click.ClickException):
@@ -241,7 +200,7 @@ def _failed(error: BaseException, as_json: bool) -> int:
     return code
 
 
-def _explained(error: BaseException) -> tuple[int, str]:
+def _exit_code_and_message(error: BaseException) -> tuple[int, str]:
     """The exit code, and what to say ("" for nothing)."""
     if isinstance(error, SystemExit):
         return error.code if isinstance(error.code, int) else HARNESS_FAILED, ""

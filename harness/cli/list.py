@@ -1,0 +1,67 @@
+"""`onethrone list`: the names that --system, --kinds and --bug take."""
+
+from __future__ import annotations
+
+import inspect
+import json
+from collections.abc import Iterator
+
+import click
+
+from onethrone.harness import UsageError
+from onethrone.harness.cli.options import JSON
+
+Row = dict[str, str | bool]
+"""A `name`, a `description`, and further facts."""
+
+
+def _systems() -> Iterator[Row]:
+    from onethrone.harness.systems import registry
+
+    for name in registry.names():
+        try:
+            description = (inspect.getdoc(registry.load(name)) or "").partition("\n\n")[0].replace("\n", " ")
+        except UsageError as error:  # one broken plug-in must not hide the others
+            description = f"Cannot be loaded: {error.message}"
+        yield {"name": name, "description": description, "default": name == registry.DEFAULT}
+
+
+def _faults() -> Iterator[Row]:
+    from onethrone.nemesis.faults import KINDS, default_kinds
+
+    for name, kind in KINDS.items():
+        yield {"name": name, "description": kind.doc, "needs": kind.needs, "default": name in default_kinds()}
+
+
+def _bugs() -> Iterator[Row]:
+    from onethrone.node import bugs
+
+    for bug in map(bugs.info, bugs.names()):
+        yield {"name": bug.name, "description": bug.description, "breaks": bug.promise}
+
+
+_LISTS = {
+    "systems": (_systems, "Choose one with --system NAME, or describe yours in a file: --system ./mine.toml"),
+    "faults": (_faults, "Choose some with --kinds A,B. `onethrone hosts check` shows which your hosts support."),
+    "bugs": (_bugs, "Plant one in Onethrone's own server with --bug NAME, to test the harness itself."),
+}
+
+
+@click.command("list")
+@click.argument("subject", type=click.Choice(list(_LISTS)))
+@JSON
+def list_command(subject: str, as_json: bool) -> None:
+    """List the systems that you can test, the kinds of fault, or the bugs that you can plant in our own server."""
+    rows, hint = _LISTS[subject]
+    if as_json:
+        click.echo(json.dumps({subject: list(rows())}))
+        return
+    formatter = click.HelpFormatter(max_width=120)
+    formatter.write_dl([(str(row["name"]), _describe(row)) for row in rows()], col_max=36)
+    click.echo(f"{formatter.getvalue()}\n{hint}")
+
+
+def _describe(row: Row) -> str:
+    notes = [f"{fact} {row[fact]}" for fact in ("needs", "breaks") if row.get(fact)]
+    notes += ["default"] if row.get("default") else []
+    return f"{row['description']} [{'; '.join(notes)}]" if notes else str(row["description"])
