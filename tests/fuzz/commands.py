@@ -125,7 +125,7 @@ def run_case(name: str, box: Box) -> CaseResult:
 
     out, err = (io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True) for _ in range(2))
     raised: list[BaseException] = []
-    explained = commands._explained
+    explained = commands._exit_code_and_message
 
     def record_error(error: BaseException) -> tuple[int, str]:
         raised.append(error)
@@ -136,7 +136,7 @@ def run_case(name: str, box: Box) -> CaseResult:
     start = time.process_time()
     code: int | None = None
     old = sys.stdout, sys.stderr
-    commands._explained = record_error
+    commands._exit_code_and_message = record_error
     try:
         sys.stdout, sys.stderr = out, err
         signal.setitimer(signal.ITIMER_PROF, CPU_S)
@@ -150,7 +150,7 @@ def run_case(name: str, box: Box) -> CaseResult:
         signal.setitimer(signal.ITIMER_PROF, 0)
         signal.setitimer(signal.ITIMER_REAL, 0)
         sys.stdout, sys.stderr = old
-        commands._explained = explained
+        commands._exit_code_and_message = explained
     took, peak = time.process_time() - start, _peak_bytes()
     long = next((error for error in raised if isinstance(error, TooLong)), None)
     error = long or (raised[-1] if raised else None)
