@@ -166,7 +166,7 @@ def simulate_command(**values: Any) -> int:
     """
     options = _Options(**values)
     options.check()
-    schedule = folders.meant(options.schedule) if options.schedule else None  # saving a run moves `latest`
+    schedule = folders.resolve(options.schedule) if options.schedule else None  # saving a run moves `latest`
     source = load_source_run(schedule) if schedule is not None else SourceRun()
     seed = source.seed if options.seed is None and not options.many else options.seed
     spec = _sweep_spec(options, source, seed)

@@ -22,7 +22,9 @@ class MemoryRecorder:
         when = self.now() if at is None else at
         self.ops.append(Op(len(self.ops), when, process, kind, f, value, None, None, None, error))
 
-    def heard(self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int) -> None:
+    def append_report(
+        self, host: str, f: str, value: Any, *, controller_ns: int, host_time: int | None, error_ns: int
+    ) -> None:
         """What a host reported."""
         self.ops.append(Op(len(self.ops), controller_ns, host, "info", f, value, host_time, error_ns))
 
