@@ -417,8 +417,8 @@ class ClusterState(ServerStates):
         """Explains why there is no healthy majority, although the verified faults would leave one."""
         silent = self.effects.hosts_in((self._unseen | self.health.maybe_restarted) & self.voter_set.voters)
         if silent and self.fault_state.possible == self.fault_state.verified:
-            return f"nothing was known of {', '.join(silent)}"
-        return f"nobody verified whether a fault was in force ({', '.join(self.fault_state.unverified())})"
+            return f"no report had arrived from {', '.join(silent)}"
+        return f"a fault may have been active that was never verified ({', '.join(self.fault_state.unverified())})"
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
         """Returns the server ids of these hosts."""

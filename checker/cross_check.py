@@ -71,8 +71,8 @@ class SuspectedViolation:
             return None
         host = witness.server or str(witness.process)
         proof = f"{host}'s status disagrees" if witness.f == "status" else f"a write through {host} succeeded"
-        advice = cluster.run.reports_from or "how its log is read"
-        times = f"for {seconds(self.until - self.since)} s from {seconds(self.since)} s on"
+        advice = cluster.run.reports_from or "how its log is parsed"
+        times = f"for {seconds(self.until - self.since)} s starting at {seconds(self.since)} s"
         return Reason("contradicted", f"{subject} {times}, but {proof} (op {witness.index}); check {advice}", (host,))
 
 

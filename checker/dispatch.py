@@ -81,7 +81,7 @@ BATCH_OPS = 50_000
 CACHE_OPS = 250
 """Number of ops that are dispatched and freed at once, so that they stay in the processor's cache."""
 
-AFTER_END = 'an op after "end", which is the last op of a run; take it out, or put "end" last'
+AFTER_END = 'an op after "end", which is the last op of a run; remove it, or put "end" last'
 
 
 class Dispatcher:
@@ -189,7 +189,7 @@ class Dispatcher:
             self._count_untyped(op)
         elif type(op.value) is RunOp:  # isinstance of a Struct goes through ABCMeta, and takes a microsecond
             if self.run is not None:
-                raise InvalidValue("a second run op: a history is of one run")
+                raise InvalidValue("a second run op: a history holds only one run")
             self._start_run(op.value)
         elif type(op.value) is GroupOp:
             self._add_group(op.value.group, op.time)

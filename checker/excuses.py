@@ -229,7 +229,7 @@ class Starvation:
             late = f"; late by up to {seconds(longest_ns)} s" if longest_ns else ""
             frequency = "once" if len(periods) == 1 else plural(len(periods), "time")
             notes.append(
-                f"{host} was starved of the processor for {seconds(total_ns)} s ({frequency}{late}); "
+                f"{host} was starved of CPU time for {seconds(total_ns)} s ({frequency}{late}); "
                 "that time is not held against its server"
             )
         return notes

@@ -74,7 +74,7 @@ def merge_all(by_group: Mapping[str | None, Mapping[str, Result]]) -> dict[str, 
         if name in by_group[None]:
             merged[name] = by_group[None][name]
         else:
-            merged[name] = merge(name, results) if results else not_reported(name, "there was no group")
+            merged[name] = merge(name, results) if results else not_reported(name, "the run had no groups")
     return merged
 
 

@@ -149,11 +149,11 @@ def missing_events(
     else:
         if not end.complete:
             why = f": {end.reason}" if end.reason else ""
-            reasons.append(Reason("ended-early", f"the run ended before its time{why}"))
+            reasons.append(Reason("ended-early", f"the run ended early{why}"))
         for host in run.ensemble:
             stream = end.streams.get(host)
             if stream is None or stream.sent is None or stream.received is None:
-                gaps[host] = f"nobody knows how many events {host} sent"
+                gaps[host] = f"it is unknown how many events {host} sent"
             elif stream.sent not in (stream.received, stream.received + unreadable.get(host, 0)):
                 gaps[host] = f"{host} sent {plural(stream.sent, 'event')} and {stream.received} arrived"
     by_host = {host: Reason("events-missing", why, (host,)) for host, why in gaps.items()}
@@ -162,7 +162,9 @@ def missing_events(
         message = f"{plural(lines, 'line')} {'is' if lines == 1 else 'are'} missing from the history"
         reasons.append(Reason("lines-missing", message))
     if late:
-        reasons.append(Reason("late-ops", f"ops came too late, or out of their host's own order: {list(late)[:10]}"))
+        reasons.append(
+            Reason("late-ops", f"ops arrived too late to be sorted, or out of their host's order: {list(late)[:10]}")
+        )
     if lines or late:
         by_host = dict.fromkeys(run.ensemble, Reason(reasons[-1].code, "ops are missing or late"))
     return by_host, reasons
@@ -196,7 +198,7 @@ def withdraw(
         if gap is not None and (result.name in NEEDS_COMPLETE_REPORTS or joined):
             reasons.append(withdrawn(violation, gap))
         elif needs_order and unordered.intersection(servers):
-            reasons.append(withdrawn(violation, Reason("late-ops", "its reports came out of their order")))
+            reasons.append(withdrawn(violation, Reason("late-ops", "its reports arrived out of order")))
         else:
             standing.append(violation)
     if not reasons:
@@ -209,7 +211,11 @@ def withdraw(
 
 def withdraw_after_lost_sync(result: Result, facts: RunFacts) -> None:
     """Withdraws, in place, the violations that a disk may have caused by losing synced data."""
-    excused = [withdrawn(v, Reason("disk-lied", "a disk lied")) for v in result.violations if facts.excuses(v)]
+    excused = [
+        withdrawn(v, Reason("disk-lied", "an injected disk fault lost synced data"))
+        for v in result.violations
+        if facts.excuses(v)
+    ]
     if excused:
         result.violations = [violation for violation in result.violations if not facts.excuses(violation)]
         result.unknown, result.more_violations = result.unknown + excused, 0
@@ -225,7 +231,7 @@ def vacuity_reasons(results: Mapping[str, Result], facts: RunFacts, clusters: It
     if not sum(facts.verified.values()):
         reasons.append(Reason("no-fault", NO_FAULT))
     if any(cluster.was_always_starved() for cluster in clusters):
-        reasons.append(Reason("starved", "every host was starved of the processor for as long as its server took part"))
+        reasons.append(Reason("starved", "every host was starved of CPU time for as long as its server took part"))
     if not any(result.judged for result in results.values()):
         reasons.append(Reason("nothing-judged", "no promise is judged"))
     return reasons

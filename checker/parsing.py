@@ -109,11 +109,11 @@ def parse_value(op: Op, run: RunOp | None) -> bool:
             _check_status(op, run)
         return False
     if kind is not FaultOp and op.type != "info":
-        raise InvalidValue(f"{f!r} is a plain report, whose type is 'info', not {op.type!r}")
+        raise InvalidValue(f"{f!r} is a report, so its type must be 'info', not {op.type!r}")
     try:
         value: Any = _convert_state(op.value) if kind is State else _convert(op.value, kind)
     except msgspec.ValidationError as error:
-        raise InvalidValue(f"the value of {f!r} is not right: {error}") from None
+        raise InvalidValue(f"the value of {f!r} is invalid: {error}") from None
     _check(op, value, run)
     op.value = value
     return True
@@ -121,11 +121,11 @@ def parse_value(op: Op, run: RunOp | None) -> bool:
 
 def _check_status(op: Op, run: RunOp) -> None:
     if op.type != "info":
-        raise InvalidValue(f"'status' is a plain report, whose type is 'info', not {op.type!r}")
+        raise InvalidValue(f"'status' is a report, so its type must be 'info', not {op.type!r}")
     try:
         _check_group(msgspec.convert(op.value, StatusAnswer).group, run)
     except msgspec.ValidationError as error:
-        raise InvalidValue(f"the value of 'status' is not right: {error}") from None
+        raise InvalidValue(f"the value of 'status' is invalid: {error}") from None
 
 
 def _check(op: Op, value: Any, run: RunOp | None) -> None:
@@ -273,9 +273,9 @@ def _check_members(group: str, members: list[str], run: RunOp) -> None:
 
 def _add_group(group_op: GroupOp, run: RunOp) -> None:
     if run.groups is None:
-        raise InvalidValue('"group": the run op has no "groups"; {} says that they are made later')
+        raise InvalidValue('"group": the run op has no "groups"; {} means that they are created later')
     if group_op.group in run.groups:
-        raise InvalidValue(f"group {group_op.group!r} is there already")
+        raise InvalidValue(f"group {group_op.group!r} already exists")
     _check_members(group_op.group, group_op.members, run)
     run.groups[group_op.group] = group_op.members
 
@@ -285,7 +285,7 @@ def _check_group(group: str | None, run: RunOp) -> None:
         if group is not None:
             raise InvalidValue(f'group {group!r}: the run op has no "groups"')
     elif group not in run.groups:
-        raise InvalidValue(f'group {group!r} is none that the run op or an earlier op "group" names')
+        raise InvalidValue(f'group {group!r} is not declared by the run op or by an earlier "group" op')
 
 
 def _check_quorum(run: RunOp) -> None:
@@ -325,4 +325,4 @@ def _compact_fault(fault: FaultOp, f: str, run: RunOp) -> None:
     try:
         fault.effects_after = run.effects.parse(effects)
     except InvalidEffect as error:
-        raise InvalidValue(f"the value of {f!r} is not right: effects: {error}") from None
+        raise InvalidValue(f"the value of {f!r} is invalid: effects: {error}") from None

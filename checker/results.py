@@ -162,7 +162,7 @@ class Violations:
 
 def withdrawn(violation: Violation, cause: Reason) -> Reason:
     """Returns the reason that replaces a violation which `cause` puts in doubt.  It has the code of `cause`."""
-    message = f"not held against it, since {cause.message}: {violation.message}"
+    message = f"not counted as a violation, because {cause.message}: {violation.message}"
     return Reason(cause.code, message, tuple(violation.servers))
 
 

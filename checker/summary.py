@@ -43,7 +43,7 @@ class LongestTimes(msgspec.Struct, frozen=True):
     @property
     def sentence(self) -> str:
         """Both times as a sentence; empty if nothing was measured."""
-        judged = "" if self.wait_s is None else f"; longest judged wait: {self.wait_s} s"
+        judged = "" if self.wait_s is None else f"; longest wait of a healthy majority: {self.wait_s} s"
         return f"Longest time without a leader: {self.leaderless_s} s{judged}." if self != LongestTimes() else ""
 
 
@@ -82,12 +82,12 @@ def summarize(
         head = _one_part(f"Unknown: {reasons[0].message}{more}.")
     else:
         head = _summarize_valid(
-            "What it claims held" if unclaimed else "Valid", _describe_held(results), unjudged, facts
+            "The claimed promises held" if unclaimed else "Valid", _describe_held(results), unjudged, facts
         )
     untested = ", ".join(result.name for result in results.values() if result.status == "not tested")
     parts = [LongestTimes.of(results["convergence"]).sentence, untested and f"Not tested: {untested}."]
     if unclaimed:
-        broken = f"{_join_with_and([result.name for result in unclaimed])} broke, which the system does not claim"
+        broken = f"{_join_with_and([result.name for result in unclaimed])} broke (not claimed by the system)"
         first = f"{unclaimed[0].violations[0].message}."
         if valid is True:
             parts.insert(0, head.text)
@@ -173,11 +173,11 @@ def notes(history: History, cluster: ClusterState, unknown_f: Mapping[str, int])
     """
     sentences = list(history.notes)
     for host, index in cluster.fault_state.unexplained_stops:
-        sentences.append(f"{host} stopped though no fault had it down (op {index})")
+        sentences.append(f"{host} stopped although no fault had taken it down (op {index})")
     sentences += cluster.fault_state.starvation.notes(cluster.now)
     for f, count in unknown_f.items():
         if f not in UNSORTED_REPORTS:
-            sentences.append(f"{plural(count, 'op')} with f {f!r}, which no checker knows")
+            sentences.append(f"{plural(count, 'op')} with f {f!r}, which the checkers ignore")
     return sentences
 
 

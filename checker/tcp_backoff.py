@@ -7,7 +7,7 @@ Such a connection can prolong an election although no fault is active (RFC 6298,
 >>> value = {"fault": "f1", "step": "stop", "evidence": {"n1": {"rules": 0, "silent_ms": silent}}}
 >>> backoff.feed(Op(7, 45_000_000_000, "nemesis", "ok", "partition", value))
 >>> print(*backoff.notes)
-when partition f1 ended, TCP had backed off: its next tries were up to 17.7 s away on port 2888, 15.2 s on port 3888
+when partition f1 ended, TCP had backed off: its next retries were up to 17.7 s away on port 2888, 15.2 s on port 3888
 """
 
 from __future__ import annotations
@@ -43,6 +43,6 @@ class BackoffNotes:
                 f"{remaining_ms / 1000:.1f} s on port {port}" for port, remaining_ms in sorted(longest.items())
             )
             self.notes.append(
-                f"when {op.f} {op.value.get('fault')} ended, TCP had backed off: its next tries were up to "
+                f"when {op.f} {op.value.get('fault')} ended, TCP had backed off: its next retries were up to "
                 f"{waits.replace(' s on', ' s away on', 1)}"
             )

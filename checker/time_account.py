@@ -86,7 +86,7 @@ class WaitingStretch:
         if excused_ns <= bound_ns and length_ns <= 3 * bound_ns and all(p.waited_ns <= allowed_ns for p in parts):
             return None
         code, cause, servers = self._cause(cluster, since, until)
-        times = f"for {seconds(length_ns)} s from {seconds(since)} s on (bound {seconds(bound_ns)} s)"
+        times = f"for {seconds(length_ns)} s starting at {seconds(since)} s (bound {seconds(bound_ns)} s)"
         return Reason(code, f"{subject} {times}, but {cause}", tuple(servers))
 
     def _cause(self, cluster: ClusterState, since: int, until: int) -> tuple[str, str, list[str]]:
@@ -101,7 +101,7 @@ class WaitingStretch:
         if self.in_doubt:
             return "in-doubt", self.in_doubt, hosts
         if starved:
-            return "starved", f"{', '.join(starved)} did not get the processor then", starved
+            return "starved", f"{', '.join(starved)} ran short of CPU time then", starved
         if self.pending:
             return "in-doubt", "the hosts were slow to verify a fault", hosts
         return "clock-error", "the hosts' clocks are too uncertain to tell", hosts

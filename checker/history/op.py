@@ -8,7 +8,7 @@ clock.  docs/history.md describes each `f` and its value.
 =============  ========================================================================================================
 `index`        0, 1, 2, ... in the order in which the controller learned of things.  It identifies the op.
 `time`         nanoseconds since the run began, on the controller's monotonic clock: when it happened, not when the
-               controller learned of it.  So `time` does not rise with `index`: reports of hosts arrive late.
+               controller learned of it.  So `time` is empty or out of order with `index`: reports of hosts arrive late.
 `process`      a host's name for what its server reports, "nemesis", "controller", or a number for a client.
 `type`         "invoke", then one of "ok", "fail" (it did not happen), "info" (unknown); or "info" for a plain report.
 `f`            what is done or reported.
@@ -46,7 +46,7 @@ def describe_json_error(error: BaseException) -> str:
     if isinstance(error, UnicodeDecodeError):
         return f"it is not text in UTF-8 (byte {error.start + 1})"
     if isinstance(error, UnicodeEncodeError):
-        return "a text in it has half of a character, such as \\ud800 alone"
+        return "a string in it has a lone surrogate, such as \\ud800 alone"
     if isinstance(error, RecursionError):
         return "its brackets are nested too deep"
     if isinstance(error, json.JSONDecodeError):

@@ -107,7 +107,7 @@ class _GzipFile(gzip.GzipFile):
         """Reads decompressed bytes.  Raises OSError once they exceed `RATIO_MAX` times the bytes consumed."""
         data = super().read(size)
         if self.tell() > _RATIO_AFTER_BYTES and self.tell() > RATIO_MAX * self._compressed.tell():
-            raise OSError(errno.EFBIG, f"it unpacks to more than {RATIO_MAX} times its size, which no history does")
+            raise OSError(errno.EFBIG, f"it expands to more than {RATIO_MAX} times its size, which no history does")
         return data
 
     def close(self) -> None:
@@ -183,7 +183,7 @@ class History(Iterable[Op]):
         try:
             return file.read(size)
         except (gzip.BadGzipFile, EOFError, zlib.error):
-            why = "cannot be unpacked: the packed file is damaged, or not all there"
+            why = "cannot be decompressed: the file is damaged or truncated"
             raise HistoryError(self.path, None, why) from None
         except OSError as error:  # a failing disk, a lost network file system, a decompression bomb
             raise HistoryError(self.path, None, f"cannot be read: {error.strerror}") from None
@@ -243,7 +243,7 @@ class History(Iterable[Op]):
             if line == 1:
                 raise HistoryError(self.path, line, f"not an op: {describe_json_error(error)}") from None
             self.cut = True
-            self.notes.append(f"line {line} is cut ({len(tail)} bytes of it are there) and was left out")
+            self.notes.append(f"line {line} is truncated ({len(tail)} bytes) and was skipped")
             return []
 
     def _check_indexes(self, ops: list[Op], last_index: int, first_line: int) -> int:
@@ -259,7 +259,7 @@ class History(Iterable[Op]):
                 raise HistoryError(
                     self.path,
                     first_line + n,
-                    f"index {op.index} comes after index {last_index}; indexes rise by one a line",
+                    f"index {op.index} comes after index {last_index}; indexes must increase by one per line",
                 )
             if op.index > TIME_MAX:
                 raise HistoryError(self.path, first_line + n, f"index {op.index} is above 2^60; no history is so long")

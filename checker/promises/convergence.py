@@ -57,7 +57,11 @@ from onethrone.checker.results import VIOLATIONS_MAX, Reason, Result, Violations
 from onethrone.checker.schema import SORTED_TYPES, RunOp
 from onethrone.checker.time_account import FAILED_STEP_MAX_NS, SPANS_MAX, TimeAccount, overlaps
 
-RECOVERY_PHASES: Final = ("majority", "everyone")
+RECOVERY_PHASES: Final = {
+    "majority": "the run never showed majority recovery (a healthy majority with one leader while faults remain)",
+    "everyone": "the run never showed full recovery (all voters with one leader after all faults ended)",
+}
+"""The two phases that end a run, each with the reason to give if no convergence was seen in it."""
 
 SETTLED_NS = 120 * 1_000_000_000
 """An instant is judged this long afterwards.  A report that may be older still withdraws all violations."""
@@ -75,7 +79,7 @@ def bound_ns(run: RunOp) -> int:
     return (ticks * settings.tick_ms + settings.max_notification_interval_ms) * 1_000_000 + 1_000_000_000
 
 
-ENDED, RECOVERED = "until the history ended", "until they had one"
+ENDED, RECOVERED = "until the history ended", "until one was elected"
 
 
 class Snapshot(NamedTuple):
@@ -393,16 +397,17 @@ class Convergence:
             "account_s": {state: seconds(total_ns) for state, total_ns in account.totals_ns.items()},
         }
         reasons = [*self._doubts(), *account.boot_reasons()]
-        for phase, subject in zip(RECOVERY_PHASES, ("no majority", "no ensemble with all voters fit"), strict=True):
-            if phase not in self.recovered_phases:
-                message = f"in phase {phase!r} {subject} was seen with an established leader while it had to have one"
-                reasons.append(Reason("no-recovery", message))
+        reasons += [
+            Reason("no-recovery", message)
+            for phase, message in RECOVERY_PHASES.items()
+            if phase not in self.recovered_phases
+        ]
         if self.imprecise_op is not None:
             message = f"op {self.imprecise_op} may be more than {seconds(SETTLED_NS)} s older than ops that precede it"
             reasons.append(cause := Reason("clock-error", message))
             reasons += [withdrawn(violation, cause) for violation in violations.listed]
             violations = Violations(self.name)
-        untested = "" if self.proving or self.suspects else "no healthy majority lasted until it had a leader"
+        untested = "" if self.proving or self.suspects else "no healthy majority lasted long enough to elect a leader"
         return violations.result(stats, reasons, untested)
 
     def _doubts(self) -> list[Reason]:
@@ -439,7 +444,7 @@ def _describe_members(servers: ServerStates, members: list[str], faults: list[di
     head = "none of them leads" if not leaders else f"{len(leaders)} of them lead"
     followed = dict.fromkeys(servers.leader_of(host) for host in members)
     outside = [
-        f"{host} is under {fault['f']} {fault['fault']}"
+        f"{host} is affected by {fault['f']} {fault['fault']}"
         for host in followed
         for fault in faults
         if host not in members and host in fault["hosts"] and fault["surely"]

@@ -19,7 +19,7 @@ committed entry survives every change of leader.  Clients create values, each a 
 
 The controller runs all clients, so their ops have one clock, and the order of the file is their order.
 
-It is unknown when no create was acknowledged, or when a voter has no final read.  Where lines are missing from the
+It is unknown when no write was acknowledged, or when a voter has no final read.  Where lines are missing from the
 history, a value that nobody tried to create is no violation but a reason for `unknown`: its create may be in them.
 
 Memory: one byte for each value that was tried, in pages (10 million values: 10 MB).  No op is kept.
@@ -257,7 +257,7 @@ class Durability:
     def _create(self, op: Op) -> None:
         value = op.value
         if type(value) is not int or value < 0:
-            raise InvalidValue(f"the value of 'create' has to be a number from 0 on, not {value!r}")
+            raise InvalidValue(f"the value of 'create' must be a non-negative integer, not {value!r}")
         page, at = self.values.page(value), value & _IN_PAGE
         status = page[at]
         if op.type == "invoke":
@@ -352,7 +352,7 @@ class Durability:
         """A read returned values whose create failed; `op` is that read, or the answer to the create after it."""
         verb = "was" if len(values) == 1 else "were"
         sample = f"{format_ranges(values[:LISTED_MAX])}{', ...' if len(values) > LISTED_MAX else ''}"
-        message = f"{sample} {verb} read although the create failed, which says that it did not happen (op {op.index})"
+        message = f"{sample} {verb} read although the write had definitely failed (op {op.index})"
         self._bad_read("aborted-read", message, op, len(values))
 
     def _bad_read(self, code: str, message: str, op: Op, count: int) -> None:
@@ -384,9 +384,9 @@ class Durability:
         """Returns the result, after the last op."""
         reasons = []
         if not self.acknowledged:
-            reasons.append(Reason("no-writes", "no create was acknowledged"))
+            reasons.append(Reason("no-writes", "no write was acknowledged"))
         if not self.final_reads:
-            reasons.append(Reason("no-final-read", "there is no final read (a read-all in phase everyone or end)"))
+            reasons.append(Reason("no-final-read", "there is no final read (a read-all during or after full recovery)"))
         else:
             unread = [host for host in self.cluster.voters if host not in self.final_reads]
             if unread:
@@ -417,7 +417,7 @@ class Durability:
                 message = f"op {op.index} returned {listing}, whose creates may be in the missing lines"
                 reasons.append(Reason("lines-missing", message))
             else:
-                message = f"a read returned what nobody tried to create: {listing} (op {op.index})"
+                message = f"a read returned values that no client wrote: {listing} (op {op.index})"
                 self._bad_read("garbage-read", message, op, count)
         stats: dict[str, Any] = {
             "creates": self.tried,
@@ -447,7 +447,7 @@ def parse_ranges(value: Any) -> Ranges:
     before = -1
     for first, last in ranges:
         if first <= before or last < first:
-            raise InvalidValue(f"the value of 'read-all': the range [{first}, {last}] does not rise")
+            raise InvalidValue(f"the value of 'read-all': the range [{first}, {last}] is empty or out of order")
         before = last
     return ranges
 

@@ -166,10 +166,10 @@ class Evidence:
         quorums = self.cluster.quorums
         voters = sorted(quorums.voters & partial.sids)
         others = sorted(partial.sids - quorums.voters)
-        ignored = f" (beside {others}, who are not voters)" if others else ""
+        ignored = f" (ignoring {others}, which are not voters)" if others else ""
         epoch = f" epoch {epoch_number}" if epoch_number is not None else ""
         message = (
-            f"{host} leads{epoch} with {label} of {voters}{ignored}: "
+            f"{host} leads{epoch} with {label} from {voters}{ignored}: "
             f"not a quorum of {sorted(quorums.voters)} (op {partial.last})"
         )
         self.violations.add(
@@ -200,7 +200,7 @@ class Evidence:
         """Returns the result, after the last op."""
         for host, leadership in self.leaderships.active.items():
             self._end(host, leadership, None)
-        none = Reason("no-leader-ever", "no established leader, so no evidence to look at")
+        none = Reason("no-leader-ever", "no leader was established, so there is no evidence to check")
         reasons = self.unfinished + ([] if self.judged else [none])
         return self.violations.result({"leaderships": self.judged}, reasons)
 

@@ -94,8 +94,8 @@ class LeaderHistory:
         names = ", ".join(f"{name} ({epoch}, 0x{zxid:x})" for name, (epoch, zxid) in better.items())
         epoch = f" epoch {leadership.epoch}" if leadership.epoch is not None else ""
         message = (
-            f"{host} leads{epoch} from (current epoch {own[0]}, zxid 0x{own[1]:x}), which is not at "
-            f"least as good as a quorum's: better are {names} (op {op.index})"
+            f"{host} leads{epoch} from (current epoch {own[0]}, zxid 0x{own[1]:x}), which is behind "
+            f"its quorum: {names} {'is' if len(better) == 1 else 'are'} ahead (op {op.index})"
         )
         if leadership.established is not None or len(leadership.worse) < VIOLATIONS_MAX:
             leadership.worse.append((message, op, list(better), self.cluster.active_faults()))

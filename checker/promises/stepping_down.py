@@ -218,7 +218,7 @@ class SteppingDown:
             "longest_s": seconds(longest_ns),
         }
         tested = self.stepped_down or longest_ns > self.bound_ns
-        untested = "" if tested else "no leader was without a quorum until it stepped down, or until the bound"
+        untested = "" if tested else "no leader lost its quorum for long enough to have to step down"
         return self.violations.result(stats, self._doubts(), untested)
 
     def _doubts(self) -> list[Reason]:

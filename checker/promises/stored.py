@@ -112,4 +112,4 @@ class StoredState:
     def finish(self) -> Result:
         """Returns the result, after the last op."""
         result = self.violations.result({"disks_compared": self.compared})
-        return result if self.compared else not_reported(self.name, "no disk was read of a server that had died")
+        return result if self.compared else not_reported(self.name, "no server's disk was read after it died")

@@ -106,7 +106,7 @@ def test_a_packed_history_that_is_spoilt_is_an_error(spoil: Callable[[bytes], by
     (tmp_path / "history.jsonl.gz").write_bytes(spoil(gzip.compress((HISTORIES / "good-run.jsonl").read_bytes())))
     result = CliRunner().invoke(command, [str(tmp_path)])
     assert result.exit_code == 254, result.output
-    assert f"{tmp_path}/history.jsonl.gz: cannot be unpacked: " in result.stderr
+    assert f"{tmp_path}/history.jsonl.gz: cannot be decompressed: " in result.stderr
 
 
 def test_brackets_nested_thousands_deep_are_an_error_with_its_line(tmp_path: Path) -> None:

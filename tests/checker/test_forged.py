@@ -174,7 +174,7 @@ def test_a_report_is_neither_asked_nor_answered(process: str, f: str, type: str,
     """Else one that `fail` says did not happen would count as if it had."""
     story = led()
     story.tell(process, type, f, {"role": "LOOKING", "phase": "storm"}, at=2)
-    assert f"'{f}' is a plain report, whose type is 'info', not '{type}'" in refused(story, tmp_path)
+    assert f"'{f}' is a report, so its type must be 'info', not '{type}'" in refused(story, tmp_path)
 
 
 # ---- quorums ---------------------------------------------------------------------------------------------------------

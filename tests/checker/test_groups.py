@@ -63,8 +63,8 @@ def test_a_group_that_is_made_later_is_judged_from_the_beginning(tmp_path: Path)
     ("groups", "group", "why"),
     [
         (None, "a", "group 'a': the run op has no \"groups\""),
-        ({"a": HOSTS}, None, "group None is none that"),
-        ({"a": HOSTS}, "b", "group 'b' is none that"),
+        ({"a": HOSTS}, None, "group None is not declared"),
+        ({"a": HOSTS}, "b", "group 'b' is not declared"),
         ({"a": ["n9"]}, "a", "group 'a': 'n9' is not a host of the run's ensemble"),
         ({"a": []}, "a", "group 'a': it has no members"),
     ],

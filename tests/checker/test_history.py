@@ -73,7 +73,7 @@ def test_a_last_line_cut_anywhere_is_left_out_with_a_note(tmp_path: Path, cut: i
     assert [op.index for op in history] == [0, 1]
     assert history.cut
     assert len(history.notes) == 1
-    assert "line 3 is cut" in history.notes[0]
+    assert "line 3 is truncated" in history.notes[0]
 
 
 def test_a_last_line_that_lacks_only_its_newline_is_whole(tmp_path: Path) -> None:

@@ -99,7 +99,7 @@ def test_missing_events_accuse_nobody_whether_or_not_the_run_was_complete(
     story.end(at=6.1, complete=complete, streams=streams)
     verdict = story.check(tmp_path)
     assert verdict.valid == "unknown"
-    assert {r.name for r in verdict.results if any("not held against" in why for why in r.reasons)} == {
+    assert {r.name for r in verdict.results if any("not counted as a violation" in why for why in r.reasons)} == {
         "convergence",
         "stepping-down",
     }
@@ -164,7 +164,7 @@ def test_reports_of_a_host_out_of_their_own_order_show_no_fall(tmp_path: Path) -
     story.end(at=3.0)
     verdict = story.check(tmp_path)
     assert result(verdict, "epochs").valid == "unknown"
-    assert any("out of their host's own order" in reason for reason in verdict.reasons)
+    assert any("out of their host's order" in reason for reason in verdict.reasons)
 
 
 def test_late_reports_do_not_hide_what_one_report_shows(tmp_path: Path) -> None:
@@ -282,7 +282,7 @@ def test_a_value_whose_create_failed_is_never_read(f: str, read_first: bool, tmp
         story.read_all(host, [[1, 5], [9, 9]], at=8.2)
     verdict = story.check(tmp_path)
     assert broken(verdict) == {"durability"}
-    assert any("9 was read although the create failed" in v.message for v in verdict.violations)
+    assert any("9 was read although the write had definitely failed" in v.message for v in verdict.violations)
 
 
 @pytest.mark.parametrize("reads", [([[1, 5]], [[1, 4]]), ([[1, 4]], [[1, 5]]), ([[1, 5]], [[1, 5]])])
@@ -340,7 +340,7 @@ def test_an_act_is_shown_only_after_its_faults_hold(storm: Any, reasons: int, tm
     story.end(at=9.0)
     found = result(story.check(tmp_path), "convergence").reasons
     assert len(found) == reasons
-    assert all(repr(act) in reason for reason in found)
+    assert all(f"{'majority' if act == 'majority' else 'full'} recovery" in reason for reason in found)
 
 
 def test_a_run_in_which_no_promise_is_judged_is_never_valid(tmp_path: Path) -> None:

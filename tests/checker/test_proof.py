@@ -45,7 +45,7 @@ def test_values_from_nowhere_are_named_up_to_a_hundred(tmp_path: Path) -> None:
     story = good()
     story.tell(3, "ok", "read-all", [[1, 3], [50, 52]], at=8.5, server="n1")
     story.tell(3, "ok", "read-all", [[1, 3], [1000, 5000]], at=8.6, server="n1")
-    few, many = [v.message for v in violations(story, "durability", tmp_path) if "nobody tried" in v.message]
+    few, many = [v.message for v in violations(story, "durability", tmp_path) if "no client wrote" in v.message]
     assert ": 50-52 (" in few
     assert f": 1000-{999 + LISTED_MAX}, ... (" in many
 

@@ -177,7 +177,7 @@ def test_a_run_whose_every_host_was_starved_throughout_is_unknown_and_says_so(tm
     starve(story, "n1 n2 n3", 0.05)
     verdict = story.check(tmp_path)
     assert verdict.valid == "unknown"
-    assert "every host was starved of the processor for as long as its server took part" in verdict.reasons
+    assert "every host was starved of CPU time for as long as its server took part" in verdict.reasons
     assert "every host was starved" in verdict.summary
 
 
@@ -194,8 +194,7 @@ def test_a_host_that_was_starved_for_a_while_leaves_a_note(tmp_path: Path) -> No
     verdict = story.check(tmp_path)
     assert verdict.valid is True
     assert verdict.notes == [
-        "n2 was starved of the processor for 0.75 s (2 times; late by up to 0.7 s); that time is not held against "
-        "its server"
+        "n2 was starved of CPU time for 0.75 s (2 times; late by up to 0.7 s); that time is not held against its server"
     ]
 
 

@@ -45,7 +45,7 @@ def test_the_summary_of_a_valid_run_gives_the_figures(tmp_path: Path) -> None:
     assert good().check(tmp_path).summary == (
         "Valid: 2 epochs had one leader each, no healthy majority waited more than 3.2 s for a leader, and none "
         "of 4 acknowledged values was lost, under 2 verified faults of 2 kinds. "
-        "Longest time without a leader: 0.63 s; longest judged wait: 0.63 s."
+        "Longest time without a leader: 0.63 s; longest wait of a healthy majority: 0.63 s."
     )
 
 
@@ -101,7 +101,7 @@ def test_a_cut_last_line_is_noted(tmp_path: Path) -> None:
     path.write_bytes(path.read_bytes()[:-30])
     verdict = check(path)
     assert verdict.valid == "unknown"
-    assert any("is cut" in note for note in verdict.notes)
+    assert any("is truncated" in note for note in verdict.notes)
 
 
 def test_lines_taken_out_make_the_verdict_unknown_at_best(tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_a_shown_violation_stands_although_events_are_missing(tmp_path: Path) ->
     story.end(at=9.0, streams={})
     verdict = story.check(tmp_path)
     assert verdict.valid is False
-    assert any("nobody knows how many events n1 sent" in reason for reason in verdict.reasons)
+    assert any("it is unknown how many events n1 sent" in reason for reason in verdict.reasons)
 
 
 HINDERED = {"n1": "n2 cannot reach n1 at 10.0.0.1 port 3888: no route to host"}
@@ -140,7 +140,7 @@ def test_silence_accuses_no_server_whose_host_could_not_reach_the_others(tmp_pat
     verdict = nobody_leads(hindered=HINDERED)
     assert verdict.valid == "unknown"
     assert HINDERED["n1"] in verdict.reasons
-    assert any(f"not held against it, since {HINDERED['n1']}" in reason for reason in verdict.reasons)
+    assert any(f"not counted as a violation, because {HINDERED['n1']}" in reason for reason in verdict.reasons)
     assert nobody_leads(hindered={"n9": "it is not one of the servers"}).broken == ["convergence"]
 
 
@@ -325,7 +325,7 @@ def test_a_server_that_stopped_by_itself_is_noted(tmp_path: Path) -> None:
     story.stopped("n1", at=7.6)
     story.started("n1", at=7.7)
     story.follow("n1", "n2", 2, at=7.8)
-    assert story.check(tmp_path).notes == ["n1 stopped though no fault had it down (op 46)"]
+    assert story.check(tmp_path).notes == ["n1 stopped although no fault had taken it down (op 46)"]
 
 
 def test_what_a_server_was_before_it_started_again_is_over_without_a_report_of_its_own(tmp_path: Path) -> None:

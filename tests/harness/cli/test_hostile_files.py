@@ -144,7 +144,7 @@ def test_a_small_file_that_unpacks_to_gigabytes_is_refused(tmp_path: Path, line:
     assert path.stat().st_size < 10 << 20
     done = called("check", path, deadline_s=60)
     assert done.returncode == 254
-    assert "unpacks to more than 200 times its size" in done.stderr
+    assert "expands to more than 200 times its size" in done.stderr
 
 
 def test_the_end_of_a_packed_history_is_found_in_one_pass(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

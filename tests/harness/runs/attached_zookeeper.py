@@ -76,5 +76,5 @@ def verdict(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     found: dict[str, Any] = json.loads(done.stdout)
     assert not found["violations"], found
     if found["valid"] == "unknown":
-        assert "the processor" in found["summary"], found["summary"]
+        assert "CPU time" in found["summary"], found["summary"]
     return found

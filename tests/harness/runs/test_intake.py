@@ -454,7 +454,7 @@ def test_a_host_that_stood_still_with_its_machine_counts_as_starved_for_that_tim
     verdict = hosts.end()
     assert [(op.process, op.value["late_ns"]) for op in hosts.ops("starved")] == [("n1", 14_400_000_000)]
     assert [op.value["stood_still"] for op in hosts.ops("recovered")] == [True]
-    assert any(note.startswith("n1 was starved of the processor") for note in verdict.notes)
+    assert any(note.startswith("n1 was starved of CPU time") for note in verdict.notes)
 
 
 def test_each_host_of_a_mix_watches_for_its_own_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

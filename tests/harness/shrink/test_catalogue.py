@@ -26,7 +26,7 @@ HERE = TESTS / "bugs"
 DOCS = ROOT / "docs"
 FAULTS_MAX = 6
 TOO_SHORT = {
-    "convergence: in phase 'majority' no majority was seen with an established leader while it had to have one",
+    "convergence: the run never showed majority recovery (a healthy majority with one leader while faults remain)",
 }
 KEPT = sorted(file.stem for file in HERE.iterdir())
 

@@ -28,7 +28,11 @@ def simulated(*faults: Fault, bug: str = "", seed: int = 1, keep: Path | None = 
 def test_what_breaks_after_a_lie_is_named_and_not_held_against_anybody(seed: int) -> None:
     run = simulated(ALL_LIE, ELECTION, seed=seed)
     assert run.valid == "unknown"
-    excused = {reason.partition(":")[0] for reason in run.verdict.reasons if "since a disk lied" in reason}
+    excused = {
+        reason.partition(":")[0]
+        for reason in run.verdict.reasons
+        if "because an injected disk fault lost synced data" in reason
+    }
     assert excused >= {"durability", "epochs"}
 
 

@@ -151,7 +151,7 @@ def test_servers_whose_disks_lied_lose_writes_and_are_not_accused(hosts: Hosts, 
             kept
         ] * 4
     assert verdict.valid == "unknown"
-    assert any(reason.startswith("durability: not held against it, since a disk lied") for reason in verdict.reasons)
+    assert ("durability", "disk-lied") in {(reason.promise, reason.code) for reason in verdict.unknown}
     for name in hosts.names:
         with Remote(name, hosts.ssh_config) as remote:
             assert not left(remote)

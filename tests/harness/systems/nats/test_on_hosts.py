@@ -36,7 +36,7 @@ def test_a_release_that_forgets_votes_is_found_out(tmp_path: Path) -> None:
 
 def test_the_next_release_is_accused_of_nothing(tmp_path: Path) -> None:
     verdict = judged("2.12.4", tmp_path)
-    assert verdict["valid"] is True or all("the processor" in why for why in verdict["reasons"]), verdict["reasons"]
+    assert verdict["valid"] is True or all("CPU time" in why for why in verdict["reasons"]), verdict["reasons"]
     assert len(verdict["groups"]) == STREAMS + 1
     ops = list(read(tmp_path / "latest"))
     assert not [op for op in ops if op.f == "unreadable"]

@@ -44,7 +44,7 @@ def ops(judged: dict[str, Any]) -> list[Op]:
 
 def test_pysyncobj_is_not_accused(judged: dict[str, Any]) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
-    assert judged["valid"] is True or all("the processor" in reason for reason in judged["reasons"]), judged["reasons"]
+    assert judged["valid"] is True or all("CPU time" in reason for reason in judged["reasons"]), judged["reasons"]
 
 
 def test_its_votes_its_disks_and_its_values_were_judged(judged: dict[str, Any]) -> None:

@@ -61,7 +61,7 @@ def test_the_example_is_the_file_of_the_page() -> None:
 def test_sentinels_come_to_a_verdict_on_what_the_file_claims(run: Path) -> None:
     """A run on a busy machine may be unknown, but then for that reason alone."""
     verdict = check(run)
-    assert verdict.valid is True or all("the processor" in reason for reason in verdict.reasons), verdict.reasons
+    assert verdict.valid is True or all("CPU time" in reason for reason in verdict.reasons), verdict.reasons
     assert {result.name for result in verdict.results if result.judged} == {"unique-leader", "votes"}
     assert sum(verdict.counts["faults_verified"].values()) >= 3
     assert "not judged: redis-sentinel does not claim it" in (run / "report.html").read_text()

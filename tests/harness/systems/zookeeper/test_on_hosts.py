@@ -35,7 +35,7 @@ COMMAND = [
     "--json",
 ]
 """It is Debian's ZooKeeper, given as the jars of a release."""
-PROCESSOR = "the processor"
+PROCESSOR = "CPU time"
 
 pytestmark = [pytest.mark.lab, pytest.mark.system, pytest.mark.timeout(700)]  # at a load of 36 the minute took five
 
