@@ -1,4 +1,4 @@
-"""Faults as data: what they take from whom, what is refused, and the requests that carry them out."""
+"""Faults as data: what they take from whom, what is refused, and the requests that apply them."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ ADDRESSES = {"n1": ["10.0.0.1"], "n2": ["10.0.0.2", "fd00::2"], "n3": ["10.0.0.3
 
 
 def fault(kind: str, targets: str = "leader", shape: str = "", **params: Any) -> Resolved:
-    made = Fault(id="f1", kind=kind, at_s=1.0, for_s=2.0, targets=targets, shape=shape, params=params)
-    check(made)
-    return resolve(made, VIEW, seed=7)
+    built = Fault(id="f1", kind=kind, at_s=1.0, for_s=2.0, targets=targets, shape=shape, params=params)
+    check(built)
+    return resolve(built, VIEW, seed=7)
 
 
 def test_a_partition_drops_exactly_its_grudge() -> None:

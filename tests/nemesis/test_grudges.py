@@ -20,12 +20,12 @@ def drops(graph: grudges.Grudge, a: str, b: str) -> bool:
     return graph.has_edge(a, b)
 
 
-def test_an_isolated_server_and_the_rest_drop_each_other_and_the_rest_hear_each_other() -> None:
+def test_an_isolated_server_and_the_rest_drop_each_other_and_the_rest_reach_each_other() -> None:
     graph = grudges.isolate(["n1", "n2", "n3", "n4"], ["n2"], random.Random(0))
     assert grudges.to_dict(graph) == {"n1": ["n2"], "n2": ["n1", "n3", "n4"], "n3": ["n2"], "n4": ["n2"]}
 
 
-def test_two_isolated_servers_do_not_hear_each_other_either() -> None:
+def test_two_isolated_servers_do_not_reach_each_other_either() -> None:
     graph = grudges.isolate(["n1", "n2", "n3", "n4"], ["n1", "n2"], random.Random(0))
     assert drops(graph, "n1", "n2")
     assert drops(graph, "n2", "n1")
@@ -47,7 +47,7 @@ def test_deaf_and_mute_are_one_way_and_each_others_reverse() -> None:
     assert nx.utils.graphs_equal(grudges.reverse(deaf), mute)
 
 
-def test_a_bridge_hears_both_halves_which_do_not_hear_each_other() -> None:
+def test_a_bridge_reaches_both_halves_which_do_not_reach_each_other() -> None:
     graph = grudges.bridge(["n1", "n2", "n3", "n4", "n5"], ["n3"], random.Random(0))
     assert "n3" not in grudges.to_dict(graph)
     without = list(nx.connected_components(grudges.connected_pairs(graph).subgraph(["n1", "n2", "n4", "n5"])))
@@ -56,12 +56,12 @@ def test_a_bridge_hears_both_halves_which_do_not_hear_each_other() -> None:
 
 
 @pytest.mark.parametrize("count", range(3, 10))
-def test_in_a_majorities_ring_everyone_hears_a_majority_and_no_two_the_same(count: int) -> None:
+def test_in_a_majorities_ring_everyone_receives_from_a_majority_and_no_two_the_same(count: int) -> None:
     servers = [f"n{index}" for index in range(count)]
     graph = grudges.majorities_ring(servers, [], random.Random(5))
-    heard = {a: frozenset(b for b in servers if not drops(graph, a, b)) for a in servers}
-    assert all(len(others) >= count // 2 + 1 for others in heard.values())
-    assert len(set(heard.values())) == count
+    peers = {a: frozenset(b for b in servers if not drops(graph, a, b)) for a in servers}
+    assert all(len(others) >= count // 2 + 1 for others in peers.values())
+    assert len(set(peers.values())) == count
 
 
 @given(SERVERS, SEEDS)
@@ -113,7 +113,7 @@ def test_talk_is_hearing_both_ways(servers: list[str], data: st.DataObject) -> N
     assert all(talk.has_edge(a, b) == (not drops(graph, a, b) and not drops(graph, b, a)) for a, b in pairs)
 
 
-def test_a_server_that_drops_itself_or_a_stranger_is_refused() -> None:
+def test_a_server_that_drops_itself_or_an_unknown_peer_is_refused() -> None:
     with pytest.raises(ValueError, match="its own packets"):
         grudges.grudge(["n1"], [("n1", "n1")])
     with pytest.raises(ValueError, match="not both"):

@@ -23,18 +23,18 @@ def schedule(*faults: Fault, servers: int = 5) -> Schedule:
 
 
 def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:
-    """The hosts that get orders while the schedule is carried out, at each step; who leads changes all the time."""
-    conductor, in_force, seen = NemesisScheduler(drawn, limits), dict[str, set[str]](), []
+    """The hosts that get requests while the schedule runs, at each step; who leads changes all the time."""
+    scheduler, in_force, seen = NemesisScheduler(drawn, limits), dict[str, set[str]](), []
     leader = itertools.cycle(leaders)
-    for due in conductor.timeline():
-        todo = conductor.on_due(due, View(FIVE, leader=next(leader), broken=frozenset(conductor.broken)))
-        for what in todo:
-            if isinstance(what, Dispatch):
-                fault = what.resolved.fault.id
-                conductor.on_answers(fault, {host: HostAnswer(True, {}) for host in what.resolved.hosts}, 1.0)
-                if what.step == START:
-                    in_force[fault] = broken(what.resolved.effects)
-                    seen.append(set(what.resolved.acting))
+    for due in scheduler.timeline():
+        commands = scheduler.on_due(due, View(FIVE, leader=next(leader), broken=frozenset(scheduler.broken)))
+        for command in commands:
+            if isinstance(command, Dispatch):
+                fault = command.resolved.fault.id
+                scheduler.on_answers(fault, {host: HostAnswer(True, {}) for host in command.resolved.hosts}, 1.0)
+                if command.step == START:
+                    in_force[fault] = broken(command.resolved.effects)
+                    seen.append(set(command.resolved.acting))
                 else:
                     in_force.pop(fault, None)
         if limits.max_down is not None:
@@ -43,13 +43,13 @@ def hit(limits: Limits, drawn: Schedule, leaders: list[str]) -> list[set[str]]:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_drawn_schedule_hits_nobody_who_is_spared_and_no_more_than_may_be_down(seed: int) -> None:
+def test_a_drawn_schedule_hits_nobody_who_is_protected_and_no_more_than_may_be_down(seed: int) -> None:
     limits = Limits(max_down=1, never=("n3",))
-    kept, _ = within(storm.draw(seed, 5), limits, FIVE)
-    assert kept.faults
-    orders = hit(limits, kept, ["n1", "n3", "n5"])
-    assert orders
-    assert not any("n3" in hosts for hosts in orders)
+    accepted, _ = within(storm.draw(seed, 5), limits, FIVE)
+    assert accepted.faults
+    hit_hosts = hit(limits, accepted, ["n1", "n3", "n5"])
+    assert hit_hosts
+    assert not any("n3" in hosts for hosts in hit_hosts)
 
 
 def test_without_limits_nothing_is_left_out() -> None:
@@ -57,10 +57,10 @@ def test_without_limits_nothing_is_left_out() -> None:
     assert within(drawn, NO_LIMITS, FIVE) == (drawn, {})
 
 
-def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_spared() -> None:
-    conductor = NemesisScheduler(schedule(Fault("f1", "kill", 4.0, 2.0, "leader")), Limits(never=("n2",)))
-    start = next(due for due in conductor.timeline() if due.step == START)
-    invoke, fail = conductor.on_due(start, View(FIVE, leader="n2"))
+def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_protected() -> None:
+    scheduler = NemesisScheduler(schedule(Fault("f1", "kill", 4.0, 2.0, "leader")), Limits(never=("n2",)))
+    start = next(due for due in scheduler.timeline() if due.step == START)
+    invoke, fail = scheduler.on_due(start, View(FIVE, leader="n2"))
     assert isinstance(fail, RecordOp)
     assert (fail.type, fail.error) == ("fail", "nobody to hit: leader (n2, which may never be hit)")
     assert isinstance(invoke, RecordOp)
@@ -69,10 +69,10 @@ def test_a_fault_is_refused_when_it_turns_out_that_the_leader_is_a_host_that_is_
 
 def test_a_second_fault_is_refused_while_another_server_is_down() -> None:
     faults = (Fault("f1", "kill", 4.0, 20.0, "leader"), Fault("f2", "pause", 5.0, 2.0, "leader"))
-    conductor = NemesisScheduler(schedule(*faults), Limits(max_down=1))
-    first, second = (due for due in conductor.timeline() if due.step == START)
-    assert isinstance(conductor.on_due(first, View(FIVE, leader="n1"))[1], Dispatch)
-    _, fail = conductor.on_due(second, View(FIVE, leader="n2"))
+    scheduler = NemesisScheduler(schedule(*faults), Limits(max_down=1))
+    first, second = (due for due in scheduler.timeline() if due.step == START)
+    assert isinstance(scheduler.on_due(first, View(FIVE, leader="n1"))[1], Dispatch)
+    _, fail = scheduler.on_due(second, View(FIVE, leader="n2"))
     assert isinstance(fail, RecordOp)
     assert fail.error == "n1 and n2 would be broken at the same time, and at most 1 server may be"
 
@@ -81,13 +81,13 @@ YES, NO = HostAnswer(True, {}), HostAnswer(False, {}, "it does not start")
 FIRST, SECOND = Fault("f1", "kill", 4.0, 2.0, "leader"), Fault("f2", "kill", 8.0, 2.0, "leader")
 
 
-def step(conductor: NemesisScheduler, what: str, fault: Fault, view: View, answer: HostAnswer = YES) -> str | None:
+def step(scheduler: NemesisScheduler, step_name: str, fault: Fault, view: View, answer: HostAnswer = YES) -> str | None:
     """Starts or stops the fault, with this answer from its hosts.  Returns why it was not sent."""
-    last = conductor.on_due(TimelineEntry(0.0, what, fault=fault), view)[-1]
+    last = scheduler.on_due(TimelineEntry(0.0, step_name, fault=fault), view)[-1]
     if isinstance(last, RecordOp):
         return last.error
     assert isinstance(last, Dispatch)
-    conductor.on_answers(fault.id, dict.fromkeys(last.resolved.hosts, answer), 1.0)
+    scheduler.on_answers(fault.id, dict.fromkeys(last.resolved.hosts, answer), 1.0)
     return None
 
 
@@ -97,28 +97,28 @@ def led_by(leader: str | None, *absent: str) -> View:
 
 @pytest.mark.parametrize(("max_down", "refused"), [(1, True), (2, False), (None, False)])
 def test_a_server_that_does_not_serve_counts_as_down_whatever_the_cause(max_down: int | None, refused: bool) -> None:
-    conductor = NemesisScheduler(schedule(FIRST), Limits(max_down))
-    assert conductor.servers_to_await(led_by("n2", "n1")) == ({"n1"} if max_down else set())
-    assert bool(step(conductor, START, FIRST, led_by("n2", "n1"))) == refused
+    scheduler = NemesisScheduler(schedule(FIRST), Limits(max_down))
+    assert scheduler.servers_to_await(led_by("n2", "n1")) == ({"n1"} if max_down else set())
+    assert bool(step(scheduler, START, FIRST, led_by("n2", "n1"))) == refused
 
 
 def test_a_fault_that_waits_for_an_event_counts_the_servers_that_are_absent_when_the_event_comes() -> None:
     fault = Fault("f1", "kill", 4.0, 2.0, "reporter", when=When("elected"))
     for absent, expected in ((["n1"], RecordOp), ([], Dispatch)):
-        conductor = NemesisScheduler(schedule(fault), Limits(max_down=1))
-        conductor.on_due(TimelineEntry(4.0, START, fault=fault), led_by("n2"))
-        assert isinstance(conductor.on_trigger("f1", {"n2": YES}, led_by("n2", *absent))[-1], expected)
+        scheduler = NemesisScheduler(schedule(fault), Limits(max_down=1))
+        scheduler.on_due(TimelineEntry(4.0, START, fault=fault), led_by("n2"))
+        assert isinstance(scheduler.on_trigger("f1", {"n2": YES}, led_by("n2", *absent))[-1], expected)
 
 
 @pytest.mark.parametrize(("absent_before", "refused"), [((), False), (("n5",), True)])
 def test_in_an_election_that_a_fault_caused_only_those_count_that_did_not_serve_before(
     absent_before: tuple[str, ...], refused: bool
 ) -> None:
-    conductor = NemesisScheduler(schedule(FIRST, SECOND), Limits(max_down=2))
-    assert step(conductor, START, FIRST, led_by("n1", *absent_before)) is None
+    scheduler = NemesisScheduler(schedule(FIRST, SECOND), Limits(max_down=2))
+    assert step(scheduler, START, FIRST, led_by("n1", *absent_before)) is None
     electing = msgspec.structs.replace(led_by(None), elected="n2")
-    assert conductor.servers_to_await(electing) == set(), "a wait would prolong the first fault"
-    assert bool(step(conductor, START, SECOND, electing)) == refused
+    assert scheduler.servers_to_await(electing) == set(), "a wait would prolong the first fault"
+    assert bool(step(scheduler, START, SECOND, electing)) == refused
 
 
 def test_without_a_leader_and_without_a_fault_nobody_serves() -> None:
@@ -127,26 +127,26 @@ def test_without_a_leader_and_without_a_fault_nobody_serves() -> None:
 
 @pytest.mark.parametrize("last_try", [YES, NO])
 def test_no_fault_begins_while_another_cannot_be_undone_even_without_limits(last_try: HostAnswer) -> None:
-    conductor = NemesisScheduler(schedule(FIRST, SECOND))
-    step(conductor, START, FIRST, led_by("n1"))
-    step(conductor, STOP, FIRST, led_by("n2"), NO)
+    scheduler = NemesisScheduler(schedule(FIRST, SECOND))
+    step(scheduler, START, FIRST, led_by("n1"))
+    step(scheduler, STOP, FIRST, led_by("n2"), NO)
     why = "f1 kill could not be undone on n1: it does not start"
     for answer in (NO, last_try):
-        assert step(conductor, START, SECOND, led_by("n2")) == why
-        assert conductor.servers_to_await(led_by("n2")) == {"n1"}
-        conductor.on_timer("f1")
-        conductor.on_answers("f1", {"n1": answer}, 1.0)
-    assert [failure.final for failure in conductor.undo_failures] == ([] if last_try.ok else [True])
-    assert step(conductor, START, SECOND, led_by("n2")) == (None if last_try.ok else why)
+        assert step(scheduler, START, SECOND, led_by("n2")) == why
+        assert scheduler.servers_to_await(led_by("n2")) == {"n1"}
+        scheduler.on_timer("f1")
+        scheduler.on_answers("f1", {"n1": answer}, 1.0)
+    assert [failure.final for failure in scheduler.undo_failures] == ([] if last_try.ok else [True])
+    assert step(scheduler, START, SECOND, led_by("n2")) == (None if last_try.ok else why)
 
 
 def test_a_host_that_refused_a_fault_has_nothing_to_undo() -> None:
     fault = Fault("f1", "kill", 4.0, 2.0, "all")
-    conductor = NemesisScheduler(schedule(fault))
-    conductor.on_due(TimelineEntry(4.0, START, fault=fault), led_by("n1"))
+    scheduler = NemesisScheduler(schedule(fault))
+    scheduler.on_due(TimelineEntry(4.0, START, fault=fault), led_by("n1"))
     for _ in (START, STOP):
-        conductor.on_answers("f1", dict.fromkeys(FIVE, YES) | {"n2": NO}, 1.0)
-    assert conductor.undo_failures == []
+        scheduler.on_answers("f1", dict.fromkeys(FIVE, YES) | {"n2": NO}, 1.0)
+    assert scheduler.undo_failures == []
 
 
 def test_a_schedule_says_of_each_fault_why_it_cannot_keep_to_the_limits() -> None:
@@ -170,7 +170,7 @@ def test_links_count_by_the_fewest_servers_that_have_a_part_in_them() -> None:
     assert broken([{"down": ["n2"]}, {"degraded": {"n1": ["n2"]}}]) == {"n2"}
 
 
-def test_a_word_never_means_somebody_who_is_spared() -> None:
+def test_a_word_never_means_somebody_who_is_protected() -> None:
     view = View(FIVE, leader="n2", elected="n2", protected=frozenset({"n2", "n3"}))
     for word in ("follower", "followers", "majority", "minority", "random", "all", "voter", "previous-leader"):
         hosts = pick(word, view, rng_of(1, word)).hosts

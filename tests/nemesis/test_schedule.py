@@ -52,7 +52,7 @@ def test_every_schedule_keeps_its_rules(
         )
     held = [fault for fault in drawn.faults if fault.for_s is None]
     assert 1 <= len(held) <= (servers - 1) // 2
-    assert all(fault.kind in {card.kind for card in permanent()} for fault in held)
+    assert all(fault.kind in {template.kind for template in permanent()} for fault in held)
     assert not drawn.refusals({"n1": dict.fromkeys(capabilities, "")})
 
 
@@ -67,7 +67,7 @@ def test_the_storm_has_gaps_in_which_a_leader_can_be_established(seed: int, serv
     assert sum(gap >= 1.5 for gap in quiet) >= 3
 
 
-def test_each_bout_of_the_storm_takes_the_leader_its_throne_for_longer_than_it_takes_to_notice() -> None:
+def test_each_burst_deposes_the_leader_for_longer_than_it_takes_to_notice() -> None:
     for seed in range(50):
         drawn = draw(seed, 5, 60.0, detect_s=1.5)
         lasting = [
@@ -253,12 +253,12 @@ def test_at_one_time_what_ends_comes_before_what_begins() -> None:
     ]
 
 
-@pytest.mark.parametrize("spared", [0, 1, 2])
-def test_no_more_servers_break_for_good_than_may_be_spared(spared: int) -> None:
+@pytest.mark.parametrize("tolerated", [0, 1, 2])
+def test_no_more_servers_break_permanently_than_are_tolerated(tolerated: int) -> None:
     for seed in range(50):
-        held = [fault for fault in draw(seed, 7, tolerated_failures=spared).faults if fault.for_s is None]
-        assert len(held) <= spared
-        assert bool(held) == bool(spared)
+        held = [fault for fault in draw(seed, 7, tolerated_failures=tolerated).faults if fault.for_s is None]
+        assert len(held) <= tolerated
+        assert bool(held) == bool(tolerated)
 
 
 def test_where_a_run_has_the_time_every_second_storm_ends_with_a_long_cut_and_nothing_beside_it() -> None:

@@ -78,7 +78,7 @@ def test_one_that_runs_is_preferred_to_one_that_is_down() -> None:
     st.sets(st.sampled_from(FIVE)),
     st.none() | st.sampled_from(FIVE),
 )
-def test_no_word_ever_chooses_a_server_that_is_broken_for_good(
+def test_no_word_ever_chooses_a_server_that_is_permanently_broken(
     word: str, seed: int, broken: set[str], down: set[str], leader: str | None
 ) -> None:
     view = View(servers=FIVE, leader=leader, down=frozenset(down), broken=frozenset(broken))

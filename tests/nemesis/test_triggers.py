@@ -1,4 +1,4 @@
-"""Faults that wait for an event: what the conductor makes of them, and how an injector finds the event in a file."""
+"""Faults that wait for an event: what the scheduler makes of them, and how an injector finds the event in a file."""
 
 from __future__ import annotations
 
@@ -31,24 +31,24 @@ NOBODY_KNOWS = HostAnswer(False, {}, "no answer", unknown=True, began=50_000_000
 
 
 def armed(fault: Fault) -> tuple[NemesisScheduler, Arm]:
-    conductor = NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (fault,)))
-    start = next(due for due in conductor.timeline() if due.step == "start")
-    invoke, arm = conductor.on_due(start, VIEW)
+    scheduler = NemesisScheduler(Schedule(1, 3, 9.0, 1.0, 5.0, 7.0, (fault,)))
+    start = next(due for due in scheduler.timeline() if due.step == "start")
+    invoke, arm = scheduler.on_due(start, VIEW)
     assert isinstance(invoke, RecordOp)
     assert isinstance(arm, Arm)
     assert (invoke.type, invoke.value["step"], invoke.value["effects"]) == ("invoke", "arm", [])
-    return conductor, arm
+    return scheduler, arm
 
 
-def reported(conductor: NemesisScheduler, **answers: HostAnswer) -> Commands:
-    return conductor.on_trigger("f1", answers, VIEW)
+def reported(scheduler: NemesisScheduler, **answers: HostAnswer) -> Commands:
+    return scheduler.on_trigger("f1", answers, VIEW)
 
 
-def notes(todo: Commands) -> list[str]:
-    return [f"{what.type} {what.value['step']}" for what in todo if isinstance(what, RecordOp)]
+def notes(commands: Commands) -> list[str]:
+    return [f"{what.type} {what.value['step']}" for what in commands if isinstance(what, RecordOp)]
 
 
-# ---- the conductor ---------------------------------------------------------------------------------------------------
+# ---- the scheduler ---------------------------------------------------------------------------------------------------
 
 
 def test_each_host_is_armed_with_the_fault_of_its_own_server() -> None:
@@ -59,10 +59,10 @@ def test_each_host_is_armed_with_the_fault_of_its_own_server() -> None:
 
 
 def test_a_fault_that_began_by_itself_is_possible_from_when_its_host_began_and_lasts_as_long_as_it_should() -> None:
-    conductor, _ = armed(KILL)
-    todo = reported(conductor, n1=MISSED, n2=MISSED, n3=BEGAN)
-    assert notes(todo) == ["ok arm", "invoke start", "ok start"]
-    _, invoke, ok, last = todo
+    scheduler, _ = armed(KILL)
+    commands = reported(scheduler, n1=MISSED, n2=MISSED, n3=BEGAN)
+    assert notes(commands) == ["ok arm", "invoke start", "ok start"]
+    _, invoke, ok, last = commands
     assert isinstance(invoke, RecordOp)
     assert invoke.at == BEGAN.began
     assert invoke.value["effects"] == [{"down": ["n3"]}]
@@ -70,66 +70,66 @@ def test_a_fault_that_began_by_itself_is_possible_from_when_its_host_began_and_l
     assert (ok.value["late_ms"], ok.value["trigger"]) == (5.0, {"server": "n3", "event": "elected"})
     assert isinstance(last, StopAfter)
     assert last.for_s == 1.5
-    assert notes(conductor.on_timer("f1")) == ["invoke stop"]
-    assert conductor.on_timer("f1") == [], "it is being stopped"
+    assert notes(scheduler.on_timer("f1")) == ["invoke stop"]
+    assert scheduler.on_timer("f1") == [], "it is being stopped"
 
 
 def test_a_fault_whose_event_did_not_come_is_a_failure_with_the_reason_and_nothing_to_undo() -> None:
-    conductor, _ = armed(KILL)
-    [fail] = reported(conductor, n1=MISSED, n2=MISSED, n3=MISSED)
+    scheduler, _ = armed(KILL)
+    [fail] = reported(scheduler, n1=MISSED, n2=MISSED, n3=MISSED)
     assert isinstance(fail, RecordOp)
     assert (fail.type, fail.value["step"]) == ("fail", "arm")
     assert "the event did not come within 2 s" in str(fail.error)
-    assert conductor.undo_all() == []
+    assert scheduler.undo_all() == []
 
 
 def test_a_host_that_does_not_answer_may_have_begun_since_it_was_armed() -> None:
-    conductor, _ = armed(KILL)
-    todo = reported(conductor, n1=MISSED, n2=NOBODY_KNOWS, n3=MISSED)
-    assert notes(todo) == ["info arm", "invoke start", "info start", "invoke stop"]
-    assert isinstance(todo[1], RecordOp)
-    assert todo[1].at == NOBODY_KNOWS.began
-    assert todo[1].value["effects"] == [{"down": ["n2"]}]
+    scheduler, _ = armed(KILL)
+    commands = reported(scheduler, n1=MISSED, n2=NOBODY_KNOWS, n3=MISSED)
+    assert notes(commands) == ["info arm", "invoke start", "info start", "invoke stop"]
+    assert isinstance(commands[1], RecordOp)
+    assert commands[1].at == NOBODY_KNOWS.began
+    assert commands[1].value["effects"] == [{"down": ["n2"]}]
 
 
 def test_links_on_other_hosts_follow_once_the_reporter_has_cut_its_own() -> None:
-    conductor, _ = armed(CUT)
-    todo = reported(conductor, n1=MISSED, n2=MISSED, n3=BEGAN)
-    assert notes(todo) == ["ok arm", "invoke start"]
-    send = todo[-1]
+    scheduler, _ = armed(CUT)
+    commands = reported(scheduler, n1=MISSED, n2=MISSED, n3=BEGAN)
+    assert notes(commands) == ["ok arm", "invoke start"]
+    send = commands[-1]
     assert isinstance(send, Dispatch)
     assert (send.resolved.grudge, list(send.done)) == ({"n1": ["n3"], "n2": ["n3"], "n3": ["n1", "n2"]}, ["n3"])
-    ok, _ = conductor.on_answers("f1", {"n1": BEGAN._replace(done=80_000_000), "n2": BEGAN}, 2.0)
+    ok, _ = scheduler.on_answers("f1", {"n1": BEGAN._replace(done=80_000_000), "n2": BEGAN}, 2.0)
     assert isinstance(ok, RecordOp)
     assert (ok.type, ok.value["late_ms"], sorted(ok.value["evidence"])) == ("ok", 11.0, ["n1", "n2", "n3"])
 
 
 def test_two_servers_that_report_it_at_once_are_both_killed_but_not_both_cut_off() -> None:
-    conductor, _ = armed(KILL)
-    ok = reported(conductor, n1=BEGAN, n2=BEGAN, n3=MISSED)[2]
+    scheduler, _ = armed(KILL)
+    ok = reported(scheduler, n1=BEGAN, n2=BEGAN, n3=MISSED)[2]
     assert isinstance(ok, RecordOp)
     assert (ok.type, ok.value["effects"]) == ("ok", [{"down": ["n1", "n2"]}])
-    conductor, _ = armed(CUT)
-    todo = reported(conductor, n1=BEGAN, n2=BEGAN, n3=MISSED)
-    assert notes(todo) == ["ok arm", "invoke start", "info start", "invoke stop"]
-    assert isinstance(todo[1], RecordOp)
-    assert todo[1].value["grudge"] == {"n1": ["n2", "n3"], "n2": ["n1", "n3"], "n3": ["n1", "n2"]}
+    scheduler, _ = armed(CUT)
+    commands = reported(scheduler, n1=BEGAN, n2=BEGAN, n3=MISSED)
+    assert notes(commands) == ["ok arm", "invoke start", "info start", "invoke stop"]
+    assert isinstance(commands[1], RecordOp)
+    assert commands[1].value["grudge"] == {"n1": ["n2", "n3"], "n2": ["n1", "n3"], "n3": ["n1", "n2"]}
 
 
-def test_a_fault_of_another_server_starts_when_the_controller_hears_of_the_event() -> None:
-    conductor, arm = armed(KILL_LEADER)
+def test_a_fault_of_another_server_starts_when_the_controller_learns_of_the_event() -> None:
+    scheduler, arm = armed(KILL_LEADER)
     assert set(arm.hosts.values()) == {None}
-    todo = reported(conductor, n1=MISSED, n2=MISSED, n3=BEGAN)
-    assert notes(todo) == ["ok arm", "invoke start"]
-    send = todo[-1]
+    commands = reported(scheduler, n1=MISSED, n2=MISSED, n3=BEGAN)
+    assert notes(commands) == ["ok arm", "invoke start"]
+    send = commands[-1]
     assert isinstance(send, Dispatch)
     assert send.resolved.hosts == ("n2",)
 
 
 def test_a_fault_that_begins_when_its_time_is_over_is_undone_at_once() -> None:
-    conductor, _ = armed(KILL)
-    assert conductor.undo_all() == []
-    assert notes(reported(conductor, n1=BEGAN, n2=MISSED, n3=MISSED))[-2:] == ["ok start", "invoke stop"]
+    scheduler, _ = armed(KILL)
+    assert scheduler.undo_all() == []
+    assert notes(reported(scheduler, n1=BEGAN, n2=MISSED, n3=MISSED))[-2:] == ["ok start", "invoke stop"]
 
 
 # ---- as data ---------------------------------------------------------------------------------------------------------
@@ -199,9 +199,16 @@ def events(tmp_path: Path) -> Path:
     return path
 
 
-def arm(triggers: Triggers, path: Path, said: list[str], fault_id: str = "f1", **when: Any) -> None:
-    what: Mapping[str, Any] = {"path": str(path), "lines": [["serves"]], "nth": 1, "after_ms": 0, "within_s": 5, **when}
-    triggers.arm(fault_id, what, lambda due: said.append("begun"), said.append)
+def arm(triggers: Triggers, path: Path, outcomes: list[str], fault_id: str = "f1", **when: Any) -> None:
+    request_when: Mapping[str, Any] = {
+        "path": str(path),
+        "lines": [["serves"]],
+        "nth": 1,
+        "after_ms": 0,
+        "within_s": 5,
+        **when,
+    }
+    triggers.arm(fault_id, request_when, lambda due: outcomes.append("begun"), outcomes.append)
 
 
 def write(path: Path, text: str) -> None:
@@ -210,64 +217,64 @@ def write(path: Path, text: str) -> None:
 
 
 def test_a_new_line_begins_the_fault_and_an_old_one_does_not(timers: Timers, events: Path) -> None:
-    triggers, said = Triggers(timers.later), list[str]()
-    arm(triggers, events, said)
+    triggers, outcomes = Triggers(timers.later), list[str]()
+    arm(triggers, events, outcomes)
     triggers.poll()
     write(events, "b looks\nb ser")
     triggers.poll()
-    assert said == []
+    assert outcomes == []
     assert triggers.faults == ["f1"]
     write(events, "ves\n")
     triggers.poll()
-    assert said == ["begun"]
+    assert outcomes == ["begun"]
     timers.pass_by()
-    assert said == ["begun"], "its window ends later, and that is nothing to it"
+    assert outcomes == ["begun"], "its window ends later, and that is nothing to it"
 
 
 def test_the_kernel_says_at_once_that_the_file_has_changed(timers: Timers, events: Path) -> None:
-    triggers, said = Triggers(timers.later), list[str]()
-    arm(triggers, events, said)
+    triggers, outcomes = Triggers(timers.later), list[str]()
+    arm(triggers, events, outcomes)
     write(events, "b serves\n")
     triggers.changed()
-    assert said == ["begun"]
+    assert outcomes == ["begun"]
 
 
 def test_an_event_may_be_several_lines_and_have_to_come_several_times(timers: Timers, events: Path) -> None:
-    triggers, said = Triggers(timers.later), list[str]()
-    arm(triggers, events, said, lines=[["heard", "epoch"], ["serves"]], nth=2)
+    triggers, outcomes = Triggers(timers.later), list[str]()
+    arm(triggers, events, outcomes, lines=[["heard", "epoch"], ["serves"]], nth=2)
     for line in ("serves", "heard epoch 1", "heard epoch 1", "serves", "serves", "heard of epoch 2"):
         write(events, line + "\n")
         triggers.poll()
-        assert said == []
+        assert outcomes == []
     write(events, "serves\n")
     triggers.poll()
-    assert said == ["begun"]
+    assert outcomes == ["begun"]
 
 
 def test_a_fault_begins_so_long_after_its_event_and_not_if_it_is_disarmed_before(timers: Timers, events: Path) -> None:
-    triggers, said = Triggers(timers.later), list[str]()
-    arm(triggers, events, said, "f1", after_ms=5000)
-    arm(triggers, events, said, "f2", after_ms=5000)
+    triggers, outcomes = Triggers(timers.later), list[str]()
+    arm(triggers, events, outcomes, "f1", after_ms=5000)
+    arm(triggers, events, outcomes, "f2", after_ms=5000)
     write(events, "b serves\n")
     triggers.poll()
-    assert said == []
+    assert outcomes == []
     assert triggers.disarm("f2", "disarmed")
     timers.pass_by()
-    assert said == ["disarmed", "begun"]
+    assert outcomes == ["disarmed", "begun"]
     assert not triggers.disarm("f1", "too late")
 
 
 def test_an_event_that_does_not_come_in_time_is_missed_and_one_that_just_came_is_not(
     timers: Timers, events: Path
 ) -> None:
-    triggers, said = Triggers(timers.later), list[str]()
-    arm(triggers, events, said)
+    triggers, outcomes = Triggers(timers.later), list[str]()
+    arm(triggers, events, outcomes)
     timers.pass_by()
-    assert said == ["the event did not come within 5 s"]
-    arm(triggers, events, said)
+    assert outcomes == ["the event did not come within 5 s"]
+    arm(triggers, events, outcomes)
     write(events, "b serves\n")
     timers.pass_by()
-    assert said[1:] == ["begun"]
+    assert outcomes[1:] == ["begun"]
 
 
 def test_the_time_of_the_event_is_when_it_was_written(timers: Timers, events: Path) -> None:

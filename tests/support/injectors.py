@@ -160,7 +160,7 @@ class Packets:
         assert line is not None, self._processes[host].stderr
         return json.loads(line)
 
-    def heard(
+    def received(
         self,
         source: str,
         target: str,

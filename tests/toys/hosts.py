@@ -34,8 +34,8 @@ class ToyProvisioner:
         return HostSpec(self.scheme, tuple(f"t{number}" for number in range(1, parse_count(text) + 1)))
 
     def missing_tools(self) -> Sequence[MissingTool]:
-        gone = MissingTool("sshd", "each host's login", "openssh-server")
-        return [] if Path("/usr/sbin/sshd").exists() and "TOY_LACKS" not in os.environ else [gone]
+        sshd = MissingTool("sshd", "each host's login", "openssh-server")
+        return [] if Path("/usr/sbin/sshd").exists() and "TOY_LACKS" not in os.environ else [sshd]
 
     def up(self, spec: HostSpec, directory: Path | None = None, *, persistent: bool = False) -> Hosts:
         from tests.support.addresses import network
@@ -65,10 +65,10 @@ class ToyProvisioner:
         return Hosts(spec.names, path / "ssh_config", addresses, path)
 
     def down(self, directory: Path) -> bool:
-        mark = directory / "toy.json"
-        if not mark.exists():
+        marker = directory / "toy.json"
+        if not marker.exists():
             return False
-        for pid in json.loads(mark.read_text()):
+        for pid in json.loads(marker.read_text()):
             with contextlib.suppress(OSError):  # it has ended
                 if os.fsencode(directory) in Path(f"/proc/{pid}/cmdline").read_bytes():
                     os.kill(pid, signal.SIGKILL)

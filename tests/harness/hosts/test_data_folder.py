@@ -53,9 +53,9 @@ def test_a_folder_arrives_as_it_is_and_one_that_is_too_large_is_refused(
 
 def archive(*members: tarfile.TarInfo) -> bytes:
     written = io.BytesIO()
-    with tarfile.open(fileobj=written, mode="w:gz") as made:
+    with tarfile.open(fileobj=written, mode="w:gz") as tar:
         for member in members:
-            made.addfile(member, io.BytesIO(b"x" * member.size))
+            tar.addfile(member, io.BytesIO(b"x" * member.size))
     return written.getvalue()
 
 

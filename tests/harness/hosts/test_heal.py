@@ -38,8 +38,8 @@ def host(lab: Lab) -> Iterator[Remote]:
         remote.run(f"rm -rf {RUNS}/*")
 
 
-def cleaned(lab: Lab, *words: str, code: int = 0) -> Any:
-    command = ["heal", "-F", str(lab.ssh_config), "--json", *words]
+def cleaned(lab: Lab, *argv: str, code: int = 0) -> Any:
+    command = ["heal", "-F", str(lab.ssh_config), "--json", *argv]
     done = subprocess.run(
         [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *command],
         capture_output=True,
@@ -89,8 +89,8 @@ def test_a_run_that_is_at_work_ends_by_force_and_its_faults_with_it(lab: Lab, ho
 def test_a_folder_without_an_injector_is_left_to_its_run_while_it_is_young(lab: Lab, host: Remote) -> None:
     host.run(f"mkdir -p {RUNS}/{YOUNG}/injector {RUNS}/{OLD}/injector {RUNS}/not-a-run")
     host.run(f"touch -d '1 hour ago' {RUNS}/{OLD}/injector")
-    found = cleaned(lab)["n1"]
-    assert found == {**NOTHING, "gone": {OLD: ""}, "needed": {YOUNG: "it is less than 15 minutes old"}}
+    outcome = cleaned(lab)["n1"]
+    assert outcome == {**NOTHING, "gone": {OLD: ""}, "needed": {YOUNG: "it is less than 15 minutes old"}}
     assert host.run(f"ls {RUNS}").text.split() == ["not-a-run", YOUNG]
 
 
@@ -112,5 +112,5 @@ def test_rules_go_though_the_injector_that_was_ended_takes_a_moment_to_be_gone(l
 
 
 def test_a_host_that_cannot_be_cleaned_is_named_and_the_exit_code_says_so(lab: Lab) -> None:
-    found = cleaned(lab, "--directory", "/proc/no", code=255)
-    assert "/proc/no" in json.dumps(found["n1"]["stuck"])
+    outcome = cleaned(lab, "--directory", "/proc/no", code=255)
+    assert "/proc/no" in json.dumps(outcome["n1"]["stuck"])

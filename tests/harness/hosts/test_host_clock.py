@@ -14,13 +14,13 @@ S = 1000 * MS
 
 
 class Host:
-    """A host whose monotonic clock drifts, and stands still at times: (from when, for how long), by our clock."""
+    """A host whose monotonic clock drifts, and stalls at times: (from when, for how long), by our clock."""
 
     def __init__(self, ahead: int = 0, drift: float = 0.0, frozen: tuple[tuple[int, int], ...] = ()) -> None:
         self.ahead, self.drift, self.frozen = ahead, drift, frozen
         self.clock = HostClock()
-        self.stood_still: list[Stall] = []
-        self.heard: list[int] = []
+        self.stalls: list[Stall] = []
+        self.arrived: list[int] = []
         self.answered: list[int] = []
 
     def time(self, ours: int) -> int:
@@ -28,17 +28,17 @@ class Host:
         return self.ahead + ours - lost + round(self.drift * (ours - lost))
 
     def awake(self, ours: int) -> int:
-        """Our time at which the host, if it stands still now, goes on."""
+        """Our time at which the host, if it stalls now, goes on."""
         return next((since + length for since, length in self.frozen if since < ours < since + length), ours)
 
     def ask(self, sent: int, there: int, busy: int, back: int) -> int:
         """An exchange; returns when it was over."""
-        heard = self.awake(sent + there)
-        answered = self.awake(heard + busy)
-        self.heard.append(heard)
+        arrived = self.awake(sent + there)
+        answered = self.awake(arrived + busy)
+        self.arrived.append(arrived)
         self.answered.append(answered)
-        if still := self.clock.exchange(sent, self.time(heard), self.time(answered), answered + back):
-            self.stood_still.append(still)
+        if stall := self.clock.exchange(sent, self.time(arrived), self.time(answered), answered + back):
+            self.stalls.append(stall)
         return answered + back
 
     def is_true(self, when: int) -> None:
@@ -72,7 +72,7 @@ def test_the_mapping_is_right_within_its_bound_whatever_ways_drift_and_standstil
     for there, busy, back in exchanges:
         now = host.ask(now, there, busy, back) + 500 * MS
         for thousandth in whens:
-            when = host.heard[0] + (host.answered[-1] - host.heard[0]) * thousandth // 1000
+            when = host.arrived[0] + (host.answered[-1] - host.arrived[0]) * thousandth // 1000
             if host.awake(when) == when:
                 host.is_true(when)
 
@@ -94,8 +94,8 @@ def test_the_stamp_of_the_message_that_a_report_came_with_bounds_it() -> None:
     assert abs(ours - 300 * MS) <= error < 3 * MS
 
 
-def test_what_a_host_reports_after_it_stood_still_is_not_dated_into_the_standstill() -> None:
-    """D3: a virtual machine that was stopped for 15.1 s told of events that seemed to lie 14.4 s earlier."""
+def test_what_a_host_reports_after_it_stalled_is_not_dated_into_the_stall() -> None:
+    """A virtual machine that was stopped for 15.1 s reported events that seemed to lie 14.4 s earlier."""
     host = Host(ahead=7 * S, drift=3e-6, frozen=((40_800 * MS, 15_100 * MS),))
     now = 0
     while now < 40_500 * MS:
@@ -103,7 +103,7 @@ def test_what_a_host_reports_after_it_stood_still_is_not_dated_into_the_standsti
     thaw = 55_900 * MS
     before, after = 40_700 * MS, thaw + 100 * MS
     host.clock.add_message(host.time(after) + 5 * MS, after + 8 * MS)
-    # Nothing but that message is known yet: both happened before it came, and the host may have stood still meanwhile.
+    # Nothing but that message is known yet: both happened before it came, and the host may have stalled meanwhile.
     for when in (before, after):
         host.is_true(when)
     assert host.clock.to_controller_time(host.time(after))[1] > 7 * S
@@ -123,7 +123,7 @@ def test_what_a_host_reports_after_it_stood_still_is_not_dated_into_the_standsti
 )
 @example(lost=S, at=MS, ways=[0] * 21 + [1] + [0] * 18, drift=0.0)
 @settings(max_examples=200)
-def test_a_host_that_stood_still_is_noticed_once_with_how_long_and_when(
+def test_a_host_that_stalled_is_noticed_once_with_how_long_and_when(
     lost: int, at: int, ways: list[int], drift: float
 ) -> None:
     since = 5 * S + at
@@ -132,15 +132,15 @@ def test_a_host_that_stood_still_is_noticed_once_with_how_long_and_when(
     for there, back in zip(ways[::2], ways[1::2], strict=True):
         now = max(now + 500 * MS, host.ask(now, there, MS, back))
     if not lost:
-        assert host.stood_still == []
+        assert host.stalls == []
         return
-    (found,) = host.stood_still
-    assert found.since <= since
-    assert found.until >= since + lost
-    assert abs(found.lost_ns - lost) <= lost / 4 + 1
+    (stall,) = host.stalls
+    assert stall.since <= since
+    assert stall.until >= since + lost
+    assert abs(stall.lost_ns - lost) <= lost / 4 + 1
 
 
-def test_orders_are_postponed_by_the_clock_that_the_host_has_since_it_stood_still() -> None:
+def test_requests_are_postponed_by_the_clock_that_the_host_has_since_it_stalled() -> None:
     host = Host(frozen=((10 * S, 12 * S),))
     now = 0
     while now < 10 * S:
@@ -150,7 +150,7 @@ def test_orders_are_postponed_by_the_clock_that_the_host_has_since_it_stood_stil
 
 
 def test_facts_that_contradict_each_other_are_dropped() -> None:
-    """Our own machine was suspended for 30 s: its clock stood still, and the host's did not."""
+    """Our own machine was suspended for 30 s: its clock stalled, and the host's did not."""
     clock = HostClock()
     clock.exchange(0, 0, 0, 2 * MS)
     clock.add_message(40 * S, 10 * S)
@@ -166,8 +166,8 @@ def test_facts_that_contradict_each_other_are_dropped() -> None:
 def test_a_clock_that_leapt_is_mapped_by_what_is_known_since(leap: int) -> None:
     clock = HostClock()
     for sent in range(0, 63 * S, S):
-        heard = 7200 * S + sent + MS + leap * (sent > 60 * S)
-        clock.exchange(sent, heard, heard, sent + 2 * MS)
+        arrived = 7200 * S + sent + MS + leap * (sent > 60 * S)
+        clock.exchange(sent, arrived, arrived, sent + 2 * MS)
     ours, error = clock.to_controller_time(7262 * S + leap)
     assert abs(ours - 62 * S) <= error < 5 * MS
 

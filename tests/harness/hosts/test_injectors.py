@@ -25,60 +25,60 @@ def injector() -> tuple[Injector, list[Line], list[int]]:
     """One that never connects, and what it tells of."""
     lines: list[Line] = []
     events: list[int] = []
-    made = Injector(
+    client = Injector(
         Remote("nowhere"),
         "/run/x",
         on_lines=lambda host, stream, new: lines.extend(new),
         on_event=lambda host, event: events.append(event["seq"]),
     )
-    made._streams["s"] = ("/x", 0)
-    return made, lines, events
+    client._streams["s"] = ("/x", 0)
+    return client, lines, events
 
 
-def hear(made: Injector, **message: Any) -> None:
-    made._on_message(json.dumps({**timestamps(), **message}).encode())
+def receive(client: Injector, **message: Any) -> None:
+    client._on_message(json.dumps({**timestamps(), **message}).encode())
 
 
 def test_lines_that_come_again_are_not_taken() -> None:
-    made, lines, _ = injector()
-    hear(made, stream="s", offset=0, next=4, lines=["a", "b"])
-    hear(made, stream="s", offset=0, next=4, lines=["a", "b"])
-    hear(made, stream="s", offset=4, next=6, lines=["c"])
+    client, lines, _ = injector()
+    receive(client, stream="s", offset=0, next=4, lines=["a", "b"])
+    receive(client, stream="s", offset=0, next=4, lines=["a", "b"])
+    receive(client, stream="s", offset=4, next=6, lines=["c"])
     assert lines == ["a", "b", "c"]
-    assert made.received["s"] == 3
+    assert client.received["s"] == 3
 
 
 def test_where_lines_are_missing_a_new_channel_is_made_and_they_come_again() -> None:
-    made, lines, _ = injector()
-    hear(made, stream="s", offset=0, next=4, lines=["a", "b"])
+    client, lines, _ = injector()
+    receive(client, stream="s", offset=0, next=4, lines=["a", "b"])
     with pytest.raises(HostError, match="s leaps from 4 to 8"):  # which ends the channel, as any error of it
-        hear(made, stream="s", offset=8, next=10, lines=["d"])
-    assert made._streams["s"] == ("/x", 4)
+        receive(client, stream="s", offset=8, next=10, lines=["d"])
+    assert client._streams["s"] == ("/x", 4)
     assert lines == ["a", "b"]
 
 
-def test_an_event_that_comes_again_is_not_told_again() -> None:
-    made, _, events = injector()
+def test_an_event_that_comes_again_is_not_reported_again() -> None:
+    client, _, events = injector()
     for seq in (0, 1, 1, 0, 2):
-        hear(made, event="toggle", seq=seq)
+        receive(client, event="toggle", seq=seq)
     assert events == [0, 1, 2]
 
 
 def test_an_event_about_a_stream_is_an_event() -> None:
-    made, lines, events = injector()
-    hear(made, event="tail-failed", seq=0, stream="s", error="Input/output error")
-    hear(made, stream="s", offset=0, next=2, lines=["a"])
+    client, lines, events = injector()
+    receive(client, event="tail-failed", seq=0, stream="s", error="Input/output error")
+    receive(client, stream="s", offset=0, next=2, lines=["a"])
     assert events == [0]
     assert lines == ["a"]
 
 
-def test_events_that_the_host_no_longer_had_are_told_of() -> None:
-    made, _, _ = injector()
-    told: list[dict[str, Any]] = []
-    made._on_event = lambda host, event: told.append(event)
+def test_events_that_the_host_no_longer_had_are_reported() -> None:
+    client, _, _ = injector()
+    reported: list[dict[str, Any]] = []
+    client._on_event = lambda host, event: reported.append(event)
     for seq in (0, 5):
-        hear(made, event="toggle", seq=seq)
-    assert [(event["event"], event.get("count")) for event in told] == [
+        receive(client, event="toggle", seq=seq)
+    assert [(event["event"], event.get("count")) for event in reported] == [
         ("toggle", None),
         ("missed", 4),
         ("toggle", None),
@@ -86,16 +86,16 @@ def test_events_that_the_host_no_longer_had_are_told_of() -> None:
 
 
 def test_lines_count_as_received_when_they_were_used_and_not_before() -> None:
-    made, _, _ = injector()
+    client, _, _ = injector()
 
     def use(host: str, stream: str, new: list[Line]) -> None:
         raise ValueError(new)
 
-    made._on_lines = use
+    client._on_lines = use
     with pytest.raises(ValueError, match="a"):
-        hear(made, stream="s", offset=0, next=2, lines=["a"])
-    assert made.received.get("s", 0) == 0
-    assert made._streams["s"] == ("/x", 0)
+        receive(client, stream="s", offset=0, next=2, lines=["a"])
+    assert client.received.get("s", 0) == 0
+    assert client._streams["s"] == ("/x", 0)
 
 
 class Channel:
@@ -120,7 +120,7 @@ def message(**fields: Any) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("said", "why"),
+    ("message", "why"),
     [
         (message(stream="s", offset=0, next=2, lines=["bad"]), "ValueError: bad"),
         (message(event="toggle", seq=0), "KeyError: 'toggle'"),
@@ -129,43 +129,43 @@ def message(**fields: Any) -> bytes:
     ],
     ids=["a reader that fails", "an event that lacks a field", "no time", "no offset"],
 )
-def test_a_thread_that_reads_and_fails_makes_the_host_lost_at_once_with_the_reason(said: bytes, why: str) -> None:
-    made, _, _ = injector()
-    told: list[dict[str, Any]] = []
+def test_a_thread_that_reads_and_fails_makes_the_host_lost_at_once_with_the_reason(message: bytes, why: str) -> None:
+    client, _, _ = injector()
+    reported: list[dict[str, Any]] = []
 
     def use(host: str, stream: str, new: list[Line]) -> None:
         raise ValueError(new[0])
 
-    def tell(host: str, event: dict[str, Any]) -> None:
+    def on_event(host: str, event: dict[str, Any]) -> None:
         if event["event"] != "lost":
             raise KeyError(event["event"])
-        told.append(event)
+        reported.append(event)
 
-    made._on_lines, made._on_event = use, tell
-    made._process = Channel(said)  # type: ignore[assignment]
-    waiting = made.prepare({"do": "ping"})
-    made._pending[waiting.number] = waiting
-    thread = threading.Thread(target=made._read)
+    client._on_lines, client._on_event = use, on_event
+    client._process = Channel(message)  # type: ignore[assignment]
+    waiting = client.prepare({"do": "ping"})
+    client._pending[waiting.number] = waiting
+    thread = threading.Thread(target=client._read)
     thread.start()
     thread.join(20)
     assert not thread.is_alive()
-    assert why in made.lost
-    assert told == [{"event": "lost", "reason": made.lost}]
+    assert why in client.lost
+    assert reported == [{"event": "lost", "reason": client.lost}]
     assert waiting.answer is not None
     assert waiting.answer.unknown
-    assert not made.request("ping").ok
+    assert not client.request("ping").ok
 
 
-def test_a_config_that_vanishes_makes_the_host_lost_when_its_connection_is_needed_anew(tmp_path: Path) -> None:
+def test_a_config_that_vanishes_makes_the_host_lost_when_its_connection_is_needed_again(tmp_path: Path) -> None:
     """The connection breaks, and the ssh_config that would make a new one is gone."""
-    told: list[dict[str, Any]] = []
-    made = Injector(
-        Remote("n1", tmp_path / "gone"), "/run/x", lease_s=600, on_event=lambda host, event: told.append(event)
+    reported: list[dict[str, Any]] = []
+    client = Injector(
+        Remote("n1", tmp_path / "gone"), "/run/x", lease_s=600, on_event=lambda host, event: reported.append(event)
     )
-    made._read()
-    assert "UsageError" in made.lost
-    assert "gone" in made.lost
-    assert [event["event"] for event in told] == ["lost"]
+    client._read()
+    assert "UsageError" in client.lost
+    assert "gone" in client.lost
+    assert [event["event"] for event in reported] == ["lost"]
 
 
 def test_one_host_to_which_no_heartbeat_can_be_sent_is_lost_and_the_others_get_theirs() -> None:
@@ -190,33 +190,33 @@ def test_one_host_to_which_no_heartbeat_can_be_sent_is_lost_and_the_others_get_t
 def test_a_host_that_is_ready_gets_heartbeats_while_another_still_starts() -> None:
     """It would seem silent otherwise, and lose its connection."""
     hosts = Injectors({name: Remote(name) for name in ("n1", "n2")}, "/run/x")
-    beat, heard = threading.Event(), []
+    beat, beats = threading.Event(), []
     hosts["n1"].ping = beat.set  # type: ignore[method-assign]
     hosts["n1"].start = lambda *_: None  # type: ignore[method-assign]
-    hosts["n2"].start = lambda *_: heard.append(beat.wait(DEADLINE_S))  # type: ignore[method-assign]
+    hosts["n2"].start = lambda *_: beats.append(beat.wait(DEADLINE_S))  # type: ignore[method-assign]
     hosts.start()
     hosts._stopping.set()
     hosts._heartbeat.join(DEADLINE_S)
-    assert heard == [True]
+    assert beats == [True]
 
 
 def test_what_is_not_json_is_survived() -> None:
-    made, lines, _ = injector()
+    client, lines, _ = injector()
     for garbage in (b"\xff garbage", b"[" * 100_000, b"7", b'"Welcome to n1"'):
-        made._on_message(garbage)
-    hear(made, stream="s", offset=0, next=2, lines=["a"])
+        client._on_message(garbage)
+    receive(client, stream="s", offset=0, next=2, lines=["a"])
     assert lines == ["a"]
 
 
 def test_nothing_was_done_before_it_was_asked_for_or_after_its_answer_whatever_the_clocks_say() -> None:
     """All the way of the only good exchange was there: the host seems to be 50 ms ahead, and is not."""
-    made, _, _ = injector()
+    client, _, _ = injector()
     sent = time.monotonic_ns() - 300 * MS
-    made.clock.exchange(sent - 500 * MS, sent - 400 * MS, sent - 400 * MS, sent - 400 * MS)
-    pending = made.prepare({"do": "something"})
+    client.clock.exchange(sent - 500 * MS, sent - 400 * MS, sent - 400 * MS, sent - 400 * MS)
+    pending = client.prepare({"do": "something"})
     pending.attempts, pending.sent_ns = 1, sent
-    made._pending[pending.number] = pending
-    hear(made, id=pending.number, ok=True, received=sent + 5 * MS, sent=sent + 5 * MS)
+    client._pending[pending.number] = pending
+    receive(client, id=pending.number, ok=True, received=sent + 5 * MS, sent=sent + 5 * MS)
     assert pending.answer is not None
     assert sent <= pending.answer.began_ns <= pending.answer.done_ns <= time.monotonic_ns()
 

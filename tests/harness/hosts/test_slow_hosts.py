@@ -1,4 +1,4 @@
-"""A slow host gets more time for our steps, and no longer a lease.  A transfer outlasts a host that stands still."""
+"""A slow host gets more time for our steps, and no longer a lease.  A transfer outlasts a frozen host."""
 
 from __future__ import annotations
 

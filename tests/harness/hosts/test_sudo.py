@@ -25,25 +25,30 @@ HOSTS = ("n1", "n2", "n3")
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     """Three hosts that a user with sudo can use: as Debian sets it up, with a terminal of sudo's own, and closed."""
-    with Lab.up(3, tmp_path_factory.mktemp("sudo") / "lab") as made:
-        give_user(made, "n1")
-        give_user(made, "n2", sudoers=f"Defaults use_pty\n{RULE}", bashrc=NOISY, more=sudoers.WITH_SFTP_SERVER)
-        give_user(made, "n3", sudoers=f"Defaults secure_path=/usr/sbin:/usr/bin:/sbin:/bin\n{RULE}", bashrc="umask 077")
-        yield made
+    with Lab.up(3, tmp_path_factory.mktemp("sudo") / "lab") as new_lab:
+        give_user(new_lab, "n1")
+        give_user(new_lab, "n2", sudoers=f"Defaults use_pty\n{RULE}", bashrc=NOISY, more=sudoers.WITH_SFTP_SERVER)
+        give_user(
+            new_lab, "n3", sudoers=f"Defaults secure_path=/usr/sbin:/usr/bin:/sbin:/bin\n{RULE}", bashrc="umask 077"
+        )
+        yield new_lab
 
 
 def left_on(lab: Lab, host: str) -> dict[str, str]:
     """What a run could have left, as root sees it."""
     # Root's own login of before is gone, so it is asked through sudo.
     with Remote(host, lab.ssh_config) as remote:
-        look = {
+        checks = {
             "files": "find /var/lib/onethrone /tmp /var/tmp /home /run -mindepth 1 -newer /root/sudo/made",
             "shared memory": "ls /dev/shm",
             "processes": "ps -eo user=,args= | grep -E 'onethrone|pyz|nft -i' | grep -v grep",
             "rules": "nft list tables",
         }
-        found = {what: remote.run(["sudo", "-n", "sh", "-c", f"{how} || true"]).text for what, how in look.items()}
-    return {what: text for what, text in found.items() if text}
+        outputs = {
+            check_name: remote.run(["sudo", "-n", "sh", "-c", f"{how} || true"]).text
+            for check_name, how in checks.items()
+        }
+    return {check_name: text for check_name, text in outputs.items() if text}
 
 
 def test_hosts_where_the_check_says_fine_to_a_user_with_sudo_can_be_used(lab: Lab) -> None:
@@ -125,22 +130,22 @@ REFUSALS = {
 
 @pytest.fixture(scope="module")
 def refused(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Lab, dict[str, HostReport]]]:
-    with Lab.up(len(REFUSALS), tmp_path_factory.mktemp("refused") / "lab") as made:
-        for host, (rules, more, _, _) in zip(made.hosts, REFUSALS.values(), strict=True):
-            give_user(made, host, sudoers=rules, more=more)
-        reports = check_hosts(list(made.hosts), made.ssh_config)
-        yield made, dict(zip(REFUSALS, reports, strict=True))
+    with Lab.up(len(REFUSALS), tmp_path_factory.mktemp("refused") / "lab") as new_lab:
+        for host, (rules, more, _, _) in zip(new_lab.hosts, REFUSALS.values(), strict=True):
+            give_user(new_lab, host, sudoers=rules, more=more)
+        reports = check_hosts(list(new_lab.hosts), new_lab.ssh_config)
+        yield new_lab, dict(zip(REFUSALS, reports, strict=True))
 
 
 @pytest.mark.parametrize("case", REFUSALS)
 def test_a_refusal_is_one_line_in_sudos_own_words_with_what_to_do(
     refused: tuple[Lab, dict[str, HostReport]], case: str
 ) -> None:
-    _, _, words, remedy = REFUSALS[case]
+    _, _, message, remedy = REFUSALS[case]
     report = refused[1][case]
     assert not report.usable
     (finding,) = [finding for finding in report.findings if finding.level == "unusable"]
-    assert words in finding.what
+    assert message in finding.what
     assert remedy in finding.remedy
     assert "\n" not in finding.what
 
@@ -150,7 +155,7 @@ def test_a_run_on_such_hosts_is_refused_in_the_same_words_before_it_begins(
 ) -> None:
     lab, reports = refused
     hosts = [reports[case].host for case in ("it wants a terminal", "it asks for a password", "there is none")]
-    ended = onethrone("run", "-F", lab.ssh_config, "--hosts", ",".join(hosts), "--results", tmp_path / "results")
-    assert ended.returncode == 254, ended.stdout + ended.stderr
-    assert re.search(r"you must have a tty to run sudo", ended.stderr)
+    result = onethrone("run", "-F", lab.ssh_config, "--hosts", ",".join(hosts), "--results", tmp_path / "results")
+    assert result.returncode == 254, result.stdout + result.stderr
+    assert re.search(r"you must have a tty to run sudo", result.stderr)
     assert not (tmp_path / "results").exists()

@@ -18,16 +18,16 @@ pytestmark = pytest.mark.lab
 def test_a_request_that_is_sent_twice_is_done_once_and_answered_alike(one: Ensemble) -> None:
     pid = one.start("n1", IDLE)
     injector = one.injectors["n1"]
-    order = injector.prepare({"do": "kill", "fault": "f1"})
-    injector.send(order)
-    first = injector.wait(order, DEADLINE_S + 1e9)
+    pending = injector.prepare({"do": "kill", "fault": "f1"})
+    injector.send(pending)
+    first = injector.wait(pending, DEADLINE_S + 1e9)
     again = injector.prepare({"do": "undo", "fault": "f1"})
     injector.send(again)
     second = injector.wait(again, DEADLINE_S + 1e9)
     assert first.verified["pid"] == pid
-    order.answered.clear()
-    injector.send(order)  # the kill, under its old id, though the server runs again
-    repeated = injector.wait(order, DEADLINE_S + 1e9)
+    pending.answered.clear()
+    injector.send(pending)  # the kill, under its old id, though the server runs again
+    repeated = injector.wait(pending, DEADLINE_S + 1e9)
     assert repeated.verified == first.verified
     status = one.ask("n1", "status")["servers"]["server"]
     assert (status["pid"], status["starts"]) == (second.verified["pid"], 2)
@@ -70,7 +70,7 @@ def test_no_channel_is_made_to_a_host_that_is_away_and_its_connection_is_left_al
 def test_a_silent_channel_is_kept_if_it_answers_by_the_time_that_there_is_a_new_connection(
     one: Ensemble, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A host that stood still is slow to make a new channel, and its lease would run out meanwhile."""
+    """A host that was frozen is slow to make a new channel, and its lease would run out meanwhile."""
     injector = one.injectors["n1"]
     remote = injector._remote
     channel, connect, woken = injector._process, remote._connect, threading.Event()
@@ -101,17 +101,17 @@ def test_a_request_under_way_when_the_channel_breaks_is_done_once_and_its_answer
     assert answers == [{"pid": pid, "gone": True, "code": 5, "killed_after_stop": False}]
 
 
-def test_an_event_that_happens_while_there_is_no_channel_is_told_afterwards_once(one: Ensemble) -> None:
+def test_an_event_that_happens_while_there_is_no_channel_is_reported_afterwards_once(one: Ensemble) -> None:
     pid = one.start("n1", IDLE)
     cut_channel(one)
     one.sh("n1", f"kill -9 {pid}")
 
-    def told() -> list[dict[str, Any]]:
+    def reported() -> list[dict[str, Any]]:
         return [event for event in one.seen.named("n1", "stopped") if event["pid"] == pid]
 
-    wait_for(told, "its end is told")
+    wait_for(reported, "its end is reported")
     one.ask("n1", "ping")
-    ends = told()
+    ends = reported()
     assert [(event["how"], event["code"], event["asked"]) for event in ends] == [("signal", 9, None)]
 
 
@@ -135,11 +135,11 @@ def test_a_host_on_which_nothing_runs_for_a_while_says_so_and_when_it_was(one: E
     wait_for(lambda: len(one.seen.named("n1", "starved")) > before, "it is starved")
     wait_for(lambda: one.in_time("n1"), "it has recovered")
     recovered = max(one.seen.named("n1", "recovered")[before:], key=lambda event: event["longest_ns"])
-    ended = recovered["host_time"]  # a lab's hosts have our clock
-    assert began < ended - recovered["lasted_ns"] + 10**9, "it began when it stopped, or a busy host did before"
+    recovered_at = recovered["host_time"]  # a lab's hosts have our clock
+    assert began < recovered_at - recovered["lasted_ns"] + 10**9, "it began when it stopped, or a busy host did before"
     assert recovered["longest_ns"] > 400_000_000
     assert recovered["lasted_ns"] >= recovered["longest_ns"] + 10**9, "the wake in time before it, and a second after"
-    assert ended < time.monotonic_ns()
+    assert recovered_at < time.monotonic_ns()
 
 
 def test_an_event_before_the_controller_greets_comes_after_the_greeting_in_its_order() -> None:
@@ -147,7 +147,7 @@ def test_an_event_before_the_controller_greets_comes_after_the_greeting_in_its_o
         hosts.injectors["n1"].close()  # or it would take the channel back
         process = hosts.remotes["n1"].spawn(f"exec python3 {DIRECTORY}/onethrone-injector.pyz attach --dir {DIRECTORY}")
 
-        def asked(number: int, do: str, **fields: Any) -> list[dict[str, Any]]:
+        def exchange(number: int, do: str, **fields: Any) -> list[dict[str, Any]]:
             """The events that come before the answer."""
             process.send_line(json.dumps({"id": number, "do": do, **fields}).encode())
             events = []
@@ -155,10 +155,10 @@ def test_an_event_before_the_controller_greets_comes_after_the_greeting_in_its_o
                 events.append(message)
             return events
 
-        assert asked(1, "ping") == []
+        assert exchange(1, "ping") == []
         hosts.sh("n1", f"pid=$(cat {DIRECTORY}/pid); {STALL}")
-        assert asked(2, "drain") == [], "by now it has noticed that it was starved"
-        events = asked(3, "hello", events_from=0)
+        assert exchange(2, "drain") == [], "by now it has noticed that it was starved"
+        events = exchange(3, "hello", events_from=0)
         assert [event["seq"] for event in events] == list(range(len(events)))
         assert "starved" in [event["event"] for event in events]
         process.close()

@@ -33,7 +33,7 @@ LEASE_S = 4.0
 
 
 def tormented(hosts: Ensemble) -> int:
-    """A host with a cut, a bent clock, a full disk and a paused server; the server's pid."""
+    """A host with a cut, a skewed clock, a full disk and a paused server; the server's pid."""
     hosts.ask("n1", "mount", path="/var/lib/onethrone/data")
     hosts.sh("n1", "echo 1 > /var/lib/onethrone/data/myid")
     pid = hosts.start("n1", IDLE, clock="monotonic")
@@ -97,13 +97,13 @@ HEAL = f"python3 {DIRECTORY}/onethrone-injector.pyz heal --dir {DIRECTORY}"
 def test_when_injector_and_watchdog_are_killed_a_command_heals_the_host_and_ends_the_server_and_nobody_else() -> None:
     with ensemble(1) as hosts:
         pid = tormented(hosts)
-        stranger = hosts.remotes["n1"].spawn("exec sleep 611")
+        bystander = hosts.remotes["n1"].spawn("exec sleep 611")
         hosts.sh("n1", "for how in STOP KILL; do pkill -$how -f '[i]njector.pyz serve'; done")  # so neither heals
         wait_for(lambda: "injector.pyz" not in hosts.sh("n1", OURS), "both have died of it")
         assert hosts.state("n1", pid) == "T"
         assert json.loads(hosts.sh("n1", HEAL)) == {"ended": [pid], "stuck": []}
         nothing_is_left(hosts)
-        assert stranger.alive
+        assert bystander.alive
         assert json.loads(hosts.sh("n1", HEAL)) is None, "there is nothing left to heal"
 
 
@@ -195,7 +195,7 @@ def test_a_lease_that_cannot_undo_everything_says_what_it_did_and_goes_on_with_t
             wait_for(lambda: hosts.state("n1", pid) in RUNNING, "the server goes on")
         wait_for(lambda: hosts.table("n1") == "", "the cut is undone")
         hosts.sh("n1", f"mv {archive}.kept {archive}; pkill -9 -f '[i]njector.pyz attach' || true")
-        wait_for(lambda: len(hosts.seen.named("n1", "healed")) == 2, "both are told of")
+        wait_for(lambda: len(hosts.seen.named("n1", "healed")) == 2, "both are reported")
         assert [event["faults"] for event in hosts.seen.named("n1", "healed")] == [["f2"], ["f1"]]
 
 
@@ -292,13 +292,13 @@ def test_wrong_usage_is_one_clear_line(one: Ensemble, arguments: str, says: str)
 
 
 def test_capabilities_are_found_by_trying(one: Ensemble) -> None:
-    able = one.ask("n1", "capabilities")
-    assert able["nft"] == ""
-    assert able["faketime"] == ""
-    assert able["tbf"] == ""
-    assert able["dup"] == ""
-    assert able["mount"] == ""
-    assert "netem" in able["netem"], "this kernel has none, and it says so"
+    supported = one.ask("n1", "capabilities")
+    assert supported["nft"] == ""
+    assert supported["faketime"] == ""
+    assert supported["tbf"] == ""
+    assert supported["dup"] == ""
+    assert supported["mount"] == ""
+    assert "netem" in supported["netem"], "this kernel has none, and it says so"
     assert one.table("n1") == ""
 
 

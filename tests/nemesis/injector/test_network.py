@@ -45,40 +45,38 @@ def from_(three: Ensemble, host: str, **link: object) -> dict[str, object]:
 def test_a_one_way_cut_drops_what_comes_from_one_host_and_nothing_else(three: Ensemble, packets: Packets) -> None:
     verified = three.ask("n1", "net", fault="f1", links=from_(three, "n2", drop=True))
     assert verified == {"rules": 1}
-    assert packets.heard("n2", "n1", 20) == []
-    assert len(packets.heard("n1", "n2", 20, all_of_it=True)) == 20
-    assert len(packets.heard("n3", "n1", 20, all_of_it=True)) == 20
+    assert packets.received("n2", "n1", 20) == []
+    assert len(packets.received("n1", "n2", 20, all_of_it=True)) == 20
+    assert len(packets.received("n3", "n1", 20, all_of_it=True)) == 20
     assert three.ask("n1", "undo", fault="f1")["packets"] >= 20, "the evidence says how many packets it took"
-    assert len(packets.heard("n2", "n1", 20, all_of_it=True)) == 20
+    assert len(packets.received("n2", "n1", 20, all_of_it=True)) == 20
     assert three.table("n1") == ""
 
 
-def test_a_partition_of_the_ensemble_is_carried_out_and_taken_back_by_its_orders(
-    three: Ensemble, packets: Packets
-) -> None:
+def test_a_partition_of_the_ensemble_is_applied_and_undone_by_its_requests(three: Ensemble, packets: Packets) -> None:
     fault = Fault(id="f1", kind="partition", at_s=0, for_s=1, targets="leader", shape="isolate")
     resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
     answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
     assert all(answer.ok for answer in answers.values())
     pairs = [(a, b) for a in three.lab.hosts for b in three.lab.hosts if a != b]
-    assert [pair for pair in pairs if packets.heard(*pair)] == [("n1", "n3"), ("n3", "n1")]
+    assert [pair for pair in pairs if packets.received(*pair)] == [("n1", "n3"), ("n3", "n1")]
     answers = three.injectors.send_all(resolved.undo(three.addresses), DEADLINE_S)
     assert all(answer.ok for answer in answers.values())
-    assert [pair for pair in pairs if packets.heard(*pair, all_of_it=True)] == pairs
+    assert [pair for pair in pairs if packets.received(*pair, all_of_it=True)] == pairs
 
 
-def test_the_kind_that_the_page_on_faults_writes_is_carried_out_by_hosts(three: Ensemble, packets: Packets) -> None:
+def test_the_kind_that_the_page_on_faults_writes_is_applied_by_hosts(three: Ensemble, packets: Packets) -> None:
     with followed() as kind:
         params = {"percent": 40, "bytes_per_s": 1e6}
         fault = Fault(id="f1", kind=kind, at_s=0, for_s=1, targets="leader", shape="deaf", params=params)
         resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
         answers = three.injectors.send_all(resolved.requests(three.addresses), DEADLINE_S)
         assert {host: answer.ok for host, answer in answers.items()} == {"n2": True}
-        came = len(packets.heard("n1", "n2", 1000, gap_s=0))
-        assert 480 < came < 720, "within 8 standard deviations of 600"
+        arrived = len(packets.received("n1", "n2", 1000, gap_s=0))
+        assert 480 < arrived < 720, "within 8 standard deviations of 600"
         answers = three.injectors.send_all(resolved.undo(three.addresses), DEADLINE_S)
         assert all(answer.ok for answer in answers.values())
-        assert packets.heard("n1", "n2", 100, all_of_it=True)
+        assert packets.received("n1", "n2", 100, all_of_it=True)
 
 
 def test_of_two_faults_on_one_link_the_second_still_holds_when_the_first_is_over(
@@ -87,17 +85,17 @@ def test_of_two_faults_on_one_link_the_second_still_holds_when_the_first_is_over
     for fault in ("f1", "f2"):
         three.ask("n1", "net", fault=fault, links=from_(three, "n2", drop=True))
     three.ask("n1", "undo", fault="f1")
-    assert packets.heard("n2", "n1") == []
+    assert packets.received("n2", "n1") == []
     three.ask("n1", "undo", fault="f2")
-    assert packets.heard("n2", "n1", all_of_it=True)
+    assert packets.received("n2", "n1", all_of_it=True)
 
 
 def test_loss_takes_about_its_share(three: Ensemble, packets: Packets) -> None:
     three.ask("n1", "net", fault="f1", links=from_(three, "n2", loss_percent=40))
-    came = len(packets.heard("n2", "n1", 1000, gap_s=0))
-    assert 480 < came < 720, "within 8 standard deviations of 600"
+    arrived = len(packets.received("n2", "n1", 1000, gap_s=0))
+    assert 480 < arrived < 720, "within 8 standard deviations of 600"
     three.ask("n1", "net", fault="f2", links=from_(three, "n2", loss_percent=100))
-    assert packets.heard("n2", "n1", 20) == []
+    assert packets.received("n2", "n1", 20) == []
 
 
 def test_links_double_their_packets_to_several_hosts_at_once_beside_other_faults(
@@ -110,41 +108,41 @@ def test_links_double_their_packets_to_several_hosts_at_once_beside_other_faults
     assert verified == {"rules": 2}
     three.ask("n1", "net", fault="f2", links=from_(three, "n3", drop=True))
     for target in ("n2", "n3"):
-        came = packets.heard("n1", target, 20, all_of_it=True)
-        assert sorted(came + packets.waiting(target, "n1")) == sorted([*range(20), *range(20)])
+        arrived = packets.received("n1", target, 20, all_of_it=True)
+        assert sorted(arrived + packets.waiting(target, "n1")) == sorted([*range(20), *range(20)])
     assert three.ask("n1", "undo", fault="f1")["packets"] >= 40
-    assert packets.heard("n1", "n2", 20, all_of_it=True) == list(range(20))
+    assert packets.received("n1", "n2", 20, all_of_it=True) == list(range(20))
     assert "ip onethrone" not in three.sh("n1", "nft list tables")
 
 
 def test_a_limited_rate_lets_its_burst_and_no_more_than_its_rate_through(three: Ensemble, packets: Packets) -> None:
     three.ask("n1", "net", fault="f1", links=from_(three, "n2", bytes_per_s=2000))
-    came = packets.heard("n2", "n1", 60, size=1000, gap_s=0)
-    assert 1 <= len(came) < 30, "a burst of 3,000 bytes, then 2,000 a second"
-    assert len(packets.heard("n3", "n1", 60, size=1000, gap_s=0, all_of_it=True)) == 60
+    arrived = packets.received("n2", "n1", 60, size=1000, gap_s=0)
+    assert 1 <= len(arrived) < 30, "a burst of 3,000 bytes, then 2,000 a second"
+    assert len(packets.received("n3", "n1", 60, size=1000, gap_s=0, all_of_it=True)) == 60
 
 
 def test_a_slow_link_delivers_everything_late_and_others_are_not_held_up(three: Ensemble, packets: Packets) -> None:
     verified = three.ask("n2", "net", fault="f1", links=from_(three, "n1", slow={"bytes_per_s": 20_000}))
     assert verified == {"rules": 1, "queues": 1}
     began = time.monotonic()
-    came = packets.heard("n2", "n1", 40, size=1000, gap_s=0, all_of_it=True)
-    assert came == list(range(40)), "nothing is lost and nothing overtakes"
+    arrived = packets.received("n2", "n1", 40, size=1000, gap_s=0, all_of_it=True)
+    assert arrived == list(range(40)), "nothing is lost and nothing overtakes"
     assert time.monotonic() - began > 1.0, "40,000 bytes at 20,000 a second, less a burst of 3,000"
     three.ask("n2", "net", fault="f2", links=from_(three, "n1", slow={"bytes_per_s": 200}))
-    assert len(packets.heard("n2", "n3", 40, size=1000, gap_s=0, all_of_it=True)) == 40
+    assert len(packets.received("n2", "n3", 40, size=1000, gap_s=0, all_of_it=True)) == 40
     assert three.ask("n2", "undo", fault="f2")["queues"] == 0
     verified = three.ask("n2", "undo", fault="f1")
     assert verified["packets"] >= 40
     assert "htb" not in three.sh("n2", "tc qdisc show")
-    assert len(packets.heard("n2", "n1", 40, size=1000, gap_s=0, all_of_it=True)) == 40
+    assert len(packets.received("n2", "n1", 40, size=1000, gap_s=0, all_of_it=True)) == 40
 
 
 def test_a_link_that_is_held_up_delivers_nothing_and_then_everything_at_once(three: Ensemble, packets: Packets) -> None:
     verified = three.ask("n2", "net", fault="f1", links=from_(three, "n1", hold={}))
     assert verified == {"rules": 1, "queues": 1}
-    assert packets.heard("n2", "n1", 40) == []
-    assert len(packets.heard("n2", "n3", 40, all_of_it=True)) == 40
+    assert packets.received("n2", "n1", 40) == []
+    assert len(packets.received("n2", "n3", 40, all_of_it=True)) == 40
     assert three.ask("n2", "undo", fault="f1")["packets"] >= 40
     assert packets.waiting("n1", "n2") == list(range(40)), "in their order, and before the undo was answered"
     assert "htb" not in three.sh("n2", "tc qdisc show")
@@ -164,8 +162,8 @@ def test_a_fault_of_links_is_refused_if_one_peer_has_no_route(three: Ensemble, k
     params = {"bytes_per_s": 1000} if kind == "slow" else {"percent": 50}
     fault = Fault("f1", kind, 0.0, 1.0, targets="leader", shape="mute", params=params)
     resolved = resolve(fault, View(servers=tuple(three.lab.hosts), leader="n2"), seed=1)
-    order = resolved.requests(three.addresses | {"n3": ("10.66.0.11",)})["n2"]
-    assert three.refused("n2", **order) == "there is no route to 10.66.0.11"
+    request = resolved.requests(three.addresses | {"n3": ("10.66.0.11",)})["n2"]
+    assert three.refused("n2", **request) == "there is no route to 10.66.0.11"
     assert three.table("n2") == ""
     assert three.ask("n2", **resolved.requests(three.addresses | {"n3": ("10.42.0.3", "10.66.0.11")})["n2"])["rules"]
 
@@ -207,12 +205,12 @@ def test_what_the_kernel_lacks_is_refused_with_its_words_and_leaves_nothing(thre
 def test_a_flapping_link_comes_and_goes_on_the_hosts_own_timer_and_says_when(three: Ensemble, packets: Packets) -> None:
     links, flap = from_(three, "n2", drop=True), {"cut_ms": 60, "whole_ms": 60}
     three.ask("n1", "net", fault="f1", links=links, flap=flap)
-    came: list[bool] = []
+    arrived: list[bool] = []
 
     def came_and_went() -> bool:
-        heard = packets.heard("n2", "n1", 300, gap_s=0.004)
-        came.extend(number in heard for number in range(300))
-        return sum(whole for whole, _ in groupby(came)) >= 3
+        numbers = packets.received("n2", "n1", 300, gap_s=0.004)
+        arrived.extend(number in numbers for number in range(300))
+        return sum(connected for connected, _ in groupby(arrived)) >= 3
 
     wait_for(came_and_went, "it came and went more than once")
     wait_for(lambda: len(three.seen.named("n1", "toggle")) >= 5, "five toggles")
@@ -221,7 +219,7 @@ def test_a_flapping_link_comes_and_goes_on_the_hosts_own_timer_and_says_when(thr
     toggles = three.seen.named("n1", "toggle")
     assert [toggle["cut"] for toggle in toggles[:4]] == [False, True, False, True]
     assert all(before["host_time"] < after["host_time"] for before, after in pairwise(toggles))
-    assert len(packets.heard("n2", "n1", 50, all_of_it=True)) == 50, "and is whole when it is over"
+    assert len(packets.received("n2", "n1", 50, all_of_it=True)) == 50, "and is whole when it is over"
 
 
 def test_a_host_that_dies_sends_nothing_any_more_not_even_a_reset(three: Ensemble, packets: Packets) -> None:
@@ -244,11 +242,11 @@ def test_a_host_that_dies_sends_nothing_any_more_not_even_a_reset(three: Ensembl
     assert verified["gone"]
     assert three.state("n1", pid) == ""
     assert process.read_line(DEADLINE_S) == b"TimeoutError", "neither an end nor a reset reached the other side"
-    assert packets.heard("n1", "n2") == []
-    assert packets.heard("n2", "n1") == []
+    assert packets.received("n1", "n2") == []
+    assert packets.received("n2", "n1") == []
     verified = three.ask("n1", "undo", fault="f1")
     assert three.state("n1", verified["pid"]) in RUNNING
-    assert packets.heard("n1", "n2", all_of_it=True)
+    assert packets.received("n1", "n2", all_of_it=True)
     three.ask("n1", "stop")
 
 
@@ -266,15 +264,15 @@ def test_rules_of_somebody_else_are_as_they_were(three: Ensemble) -> None:
     three.sh("n1", "nft delete table inet theirs; nft delete table ip onethrone_too")
 
 
-def test_a_table_that_somebody_else_deletes_is_noticed_and_made_anew_with_the_next_fault(
+def test_a_table_that_somebody_else_deletes_is_noticed_and_made_again_with_the_next_fault(
     three: Ensemble, packets: Packets
 ) -> None:
     three.ask("n1", "net", fault="f1", links=from_(three, "n2", drop=True))
     three.sh("n1", "nft flush ruleset")
-    assert packets.heard("n2", "n1", all_of_it=True)
+    assert packets.received("n2", "n1", all_of_it=True)
     three.ask("n1", "net", fault="f2", links=from_(three, "n3", drop=True))
-    assert packets.heard("n2", "n1") == []
-    assert packets.heard("n3", "n1") == []
+    assert packets.received("n2", "n1") == []
+    assert packets.received("n3", "n1") == []
 
 
 def test_the_control_path_is_never_cut(three: Ensemble) -> None:

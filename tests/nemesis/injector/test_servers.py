@@ -1,4 +1,5 @@
-"""Faults of servers: killed, stopped, paused, and their clocks bent (nemesis/injector/processes.py and clocks.py)."""
+"""Faults of servers: killed, stopped, paused, and their clocks skewed (nemesis/injector/processes.py and
+faketime.py)."""
 
 from __future__ import annotations
 
@@ -20,7 +21,7 @@ pytestmark = pytest.mark.lab
 IDLE = "import time\nprint('up')\nwhile True: time.sleep(60)"
 
 # Answers `clck` as a server does, and writes its clocks down as asyncio's timers come due, with any step backwards and
-# with the true time, which libfaketime does not bend where it is read from a file.
+# with the true time, which libfaketime does not skew where it is read from a file.
 CLOCKS = """
 import asyncio, json, time
 async def answer(reader, writer):
@@ -64,10 +65,11 @@ def healed(one: Ensemble) -> Iterator[None]:
 
 def stopped(one: Ensemble, pid: int) -> dict[str, Any]:
     """The event that says how the process ended."""
-    found: dict[str, Any] = wait_for(
-        lambda: next((event for event in one.seen.named("n1", "stopped") if event["pid"] == pid), None), "it is told"
+    stop_event: dict[str, Any] = wait_for(
+        lambda: next((event for event in one.seen.named("n1", "stopped") if event["pid"] == pid), None),
+        "it is reported",
     )
-    return found
+    return stop_event
 
 
 # ---- down ----
@@ -86,11 +88,11 @@ def test_a_killed_server_is_gone_and_is_started_again_when_the_fault_is_over(one
 
 
 def test_what_a_server_left_on_its_disk_is_read_after_its_end_and_before_its_next_start(one: Ensemble) -> None:
-    kept = f"{DIRECTORY}/kept/of a group/lives"
+    state_file = f"{DIRECTORY}/kept/of a group/lives"
     writes = f"""
 import os, time
-os.makedirs(os.path.dirname({kept!r}), exist_ok=True)
-with open({kept!r}, "ab") as file:
+os.makedirs(os.path.dirname({state_file!r}), exist_ok=True)
+with open({state_file!r}, "ab") as file:
     file.write(b"\\xff1")
 print("up")
 while True: time.sleep(60)
@@ -104,25 +106,25 @@ while True: time.sleep(60)
         wait_for(partial(wrote, lives), "it has written")
         one.ask("n1", "kill", fault="f1")
         one.ask("n1", "undo", fault="f1")
-        (*_, ended), (*_, read) = one.seen.named("n1", "stopped"), one.seen.named("n1", "stored")
-        assert read["host_time"] >= ended["host_time"]
-        assert {path: base64.b64decode(text) for path, text in read["files"].items()} == {kept: b"\xff1" * lives}
+        (*_, stopped), (*_, read) = one.seen.named("n1", "stopped"), one.seen.named("n1", "stored")
+        assert read["host_time"] >= stopped["host_time"]
+        assert {path: base64.b64decode(text) for path, text in read["files"].items()} == {state_file: b"\xff1" * lives}
     one.sh("n1", f"rm -r {DIRECTORY}/kept")
 
 
 def test_files_that_are_watched_are_read_when_they_change_while_the_server_runs(one: Ensemble) -> None:
-    kept = f"{DIRECTORY}/vote"
-    one.start("n1", IDLE, disk=[kept, f"{DIRECTORY}/missing"], watch=True)
+    state_file = f"{DIRECTORY}/vote"
+    one.start("n1", IDLE, disk=[state_file, f"{DIRECTORY}/missing"], watch=True)
     before = len(one.seen.named("n1", "stored"))
     for vote in ("one", "two"):
-        one.sh("n1", f"printf {vote} > {kept}")
+        one.sh("n1", f"printf {vote} > {state_file}")
         wait_for(lambda v=vote: _votes(one, before)[-1:] == [v], "it was read")  # type: ignore[misc]
     one.ask("n1", "kill", fault="f1")
     wait_for(lambda: not one.seen.named("n1", "stored")[-1].get("running"), "it is read after the end")
     assert [vote for vote in _votes(one, before) if vote] == ["one", "two", "two"], (
         "once for each change, and at the end"
     )
-    one.sh("n1", f"rm {kept}")
+    one.sh("n1", f"rm {state_file}")
 
 
 def _votes(one: Ensemble, since: int) -> list[str]:
@@ -172,7 +174,7 @@ def test_a_stopped_server_may_say_goodbye_and_one_that_does_not_go_is_killed(one
     assert (verified["code"], verified["killed_after_stop"]) == (-9, True)
 
 
-def test_an_end_that_nobody_asked_for_is_told(one: Ensemble) -> None:
+def test_an_end_that_nobody_asked_for_is_reported(one: Ensemble) -> None:
     pid = one.start("n1", "import os, sys, time\nwhile not os.path.exists('/run/end'): time.sleep(0.02)\nsys.exit(3)")
     one.sh("n1", "touch /run/end")
     event = stopped(one, pid)
@@ -234,9 +236,9 @@ def test_what_a_server_started_ends_with_it(one: Ensemble) -> None:
     script = f"import subprocess, time; subprocess.Popen(['python3', '-u', '-c', {child!r}]); time.sleep(600)"
     pid = one.start("n1", script)
     wait_for(lambda: "ready" in one.sh("n1", f"cat {DIRECTORY}/out"), "its child runs")
-    left = int(one.sh("n1", f"pgrep -P {pid}"))
+    child_pid = int(one.sh("n1", f"pgrep -P {pid}"))
     assert one.ask("n1", "stop")["gone"]
-    wait_for(lambda: one.state("n1", left) == "", "its child has ended")
+    wait_for(lambda: one.state("n1", child_pid) == "", "its child has ended")
 
 
 # ---- paused ----
@@ -278,9 +280,9 @@ def test_a_paused_server_can_be_killed_and_comes_back_paused(one: Ensemble) -> N
 
 @pytest.fixture(params=["clck", "probe"])
 def clocked(one: Ensemble, request: pytest.FixtureRequest) -> Ensemble:
-    """A server whose clock is bent; asked by its own word, or by a probe beside it."""
-    asked = {"clck": ["127.0.0.1", 7100]} if request.param == "clck" else {}
-    one.start("n1", CLOCKS, clock="monotonic", **asked)
+    """A server whose clock is skewed; asked by its own word, or by a probe beside it."""
+    definition = {"clck": ["127.0.0.1", 7100]} if request.param == "clck" else {}
+    one.start("n1", CLOCKS, clock="monotonic", **definition)
     written(one)
     return one
 
@@ -314,8 +316,8 @@ def still(one: Ensemble) -> list[dict[str, Any]]:
         time.sleep(0.3)
         return lines if one.state("n1", pid) == "S" and _lines(one) == lines else []
 
-    found: list[dict[str, Any]] = wait_for(unchanged, "the server writes no more")
-    return found
+    stop_event: list[dict[str, Any]] = wait_for(unchanged, "the server writes no more")
+    return stop_event
 
 
 def leads_by(ms: float, verified: dict[str, Any]) -> bool:
@@ -403,7 +405,7 @@ asyncio.run(main())
     wait_for(lambda: "woke" in one.sh("n1", f"cat {DIRECTORY}/out"), "it woke", deadline_s=20)
 
 
-def test_of_two_bends_the_latest_holds_and_then_the_other(clocked: Ensemble) -> None:
+def test_of_two_skews_the_latest_holds_and_then_the_other(clocked: Ensemble) -> None:
     clocked.ask("n1", "clock", fault="f1", change="skew", rate=2.0)
     assert clocked.ask("n1", "clock", fault="f2", change="freeze")["rate"] == 0
     verified = clocked.ask("n1", "undo", fault="f2")["clock"]
@@ -412,7 +414,7 @@ def test_of_two_bends_the_latest_holds_and_then_the_other(clocked: Ensemble) -> 
     assert verified["rate"] == pytest.approx(1, abs=verified["rate_error"] + 0.02)
 
 
-def test_a_bend_holds_over_a_restart_of_the_server(clocked: Ensemble) -> None:
+def test_a_skew_holds_over_a_restart_of_the_server(clocked: Ensemble) -> None:
     clocked.ask("n1", "clock", fault="f1", change="skew", rate=3.0)
     clocked.ask("n1", "kill", fault="f2")
     clocked.ask("n1", "undo", fault="f2")
@@ -430,7 +432,9 @@ def test_a_wall_clock_alone_may_jump_back_and_leaves_the_monotonic_one(one: Ense
     assert monotonic[-1] - monotonic[0] < 60e9
 
 
-def test_a_monotonic_clock_cannot_be_asked_to_go_back_and_a_server_without_a_bent_clock_has_none(one: Ensemble) -> None:
+def test_a_monotonic_clock_cannot_be_asked_to_go_back_and_a_server_without_a_skewed_clock_has_none(
+    one: Ensemble,
+) -> None:
     one.start("n1", CLOCKS, clock="monotonic")
     assert "cannot go backwards" in one.refused("n1", "clock", fault="f1", change="jump", offset_ms=-1000)
     assert "none of jump, skew" in one.refused("n1", "clock", fault="f1", change="melt")
@@ -441,18 +445,18 @@ def test_a_monotonic_clock_cannot_be_asked_to_go_back_and_a_server_without_a_ben
 
 
 def test_clock_faults_that_begin_and_end_at_the_same_time_are_all_verified(clocked: Ensemble) -> None:
-    """A fault that bends the clock between two readings of another makes them show a rate that nobody asked for."""
+    """A fault that skews the clock between two readings of another makes them show a rate that nobody asked for."""
     freeze: dict[str, Any] = {"do": "clock", "change": "freeze"}
     jump: dict[str, Any] = {"do": "clock", "change": "jump", "offset_ms": 5000}
     undo: dict[str, Any] = {"do": "undo"}
     with ThreadPoolExecutor() as pool:
         for gap_s in (0.0, 0.02, 0.04, 0.06):
-            for orders in ((freeze, jump), (undo, undo), (jump, freeze), (undo, undo)):
-                asked = []
-                for fault, order in zip(("f1", "f2"), orders, strict=True):
-                    asked.append(pool.submit(clocked.ask, "n1", fault=fault, **order))
+            for requests in ((freeze, jump), (undo, undo), (jump, freeze), (undo, undo)):
+                definition = []
+                for fault, request in zip(("f1", "f2"), requests, strict=True):
+                    definition.append(pool.submit(clocked.ask, "n1", fault=fault, **request))
                     time.sleep(gap_s)
-                assert all(answer.result(2 * DEADLINE_S) for answer in asked)
+                assert all(answer.result(2 * DEADLINE_S) for answer in definition)
 
 
 def test_a_server_that_is_started_while_its_pause_ends_is_up_and_running(clocked: Ensemble) -> None:
@@ -461,9 +465,9 @@ def test_a_server_that_is_started_while_its_pause_ends_is_up_and_running(clocked
         for gap_s in (0.0, 0.01, 0.02, 0.04, 0.06, 0.08):
             clocked.ask("n1", "pause", fault="f1")
             clocked.ask("n1", "kill", fault="f2")
-            asked = []
+            definition = []
             for fault in ("f2", "f1"):
-                asked.append(pool.submit(clocked.ask, "n1", "undo", fault=fault))
+                definition.append(pool.submit(clocked.ask, "n1", "undo", fault=fault))
                 time.sleep(gap_s)
-            assert all(answer.result(2 * DEADLINE_S) for answer in asked)
+            assert all(answer.result(2 * DEADLINE_S) for answer in definition)
             written(clocked)

@@ -8,5 +8,5 @@ LEFT = "ls -d /sys/block/dm-* /sys/block/loop*/loop; grep /dev/dm- /proc/mounts;
 """Prints each device, mount and file of ours."""
 
 
-def left(remote: Remote) -> str:
+def leftovers(remote: Remote) -> str:
     return remote.run(f"{{ {LEFT}; }} 2> /dev/null", deadline_s=60, check=False).text

@@ -34,8 +34,8 @@ def image() -> Path:
 
 @pytest.fixture(scope="module")
 def lab(image: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    with Lab.up(3, tmp_path_factory.mktemp("containers") / "lab", scheme="containers", image=str(image)) as made:
-        yield made
+    with Lab.up(3, tmp_path_factory.mktemp("containers") / "lab", scheme="containers", image=str(image)) as new_lab:
+        yield new_lab
 
 
 def test_a_host_has_the_images_files_and_writes_its_own(lab: Lab, image: Path) -> None:
@@ -68,9 +68,9 @@ def test_a_user_without_rights_is_refused_in_one_sentence_for_each_host(lab: Lab
     for host in lab.hosts:
         ssh(lab, host, "useradd --password '*' guest")
     (tmp_path / "config").write_text(lab.ssh_config.read_text().replace("User root", "User guest"))
-    ended = onethrone("run", "-F", tmp_path / "config", "--hosts", "n1,n2,n3", "--results", tmp_path / "results")
-    assert ended.returncode == 254, ended.stderr
-    assert [line for line in ended.stderr.splitlines() if "n2:" in line] == [
+    result = onethrone("run", "-F", tmp_path / "config", "--hosts", "n1,n2,n3", "--results", tmp_path / "results")
+    assert result.returncode == 254, result.stderr
+    assert [line for line in result.stderr.splitlines() if "n2:" in line] == [
         'hosts: n2: neither root nor sudo without a password: sudo says "sudo: a password is required"'
     ]
 
@@ -101,9 +101,9 @@ def test_a_machine_where_every_trial_fails_is_refused_with_the_reasons(image: Pa
         broken(box, "crun", "runc", "dockerd")
         before = box.traces()
         command = box.start_onethrone("hosts", "check", "--hosts", "containers:1")
-        _, said = until_it_ends(command, 240)
-        assert command.returncode == 254, said
-        assert said.startswith("onethrone: no container starts on this machine (podman with crun: ")
+        _, stderr = until_it_ends(command, 240)
+        assert command.returncode == 254, stderr
+        assert stderr.startswith("onethrone: no container starts on this machine (podman with crun: ")
         assert box.traces() == before
 
 
@@ -127,11 +127,11 @@ print(lab.directory.exists())
 
 def test_containers_can_be_made_without_root(image: Path) -> None:
     """Of a copy of the image, whose files belong to this user, and under a low limit that the user cannot raise."""
-    with tempfile.TemporaryDirectory(prefix="onethrone-") as made:
-        subprocess.run(["tar", "-C", image, "-cf", f"{made}/image.tar", "."], check=True, timeout=120)
-        done = as_a_user(Path(made), "labuser:300000:65536\n", WITHOUT_ROOT, "ulimit -n 4096")
-    found = "[b'root', b'n2', b'table', b'inet', b'trial', b'1000', b'SSH-2.0']"
-    assert done.stdout.splitlines() == [found, "False"], done.stderr
+    with tempfile.TemporaryDirectory(prefix="onethrone-") as new_lab:
+        subprocess.run(["tar", "-C", image, "-cf", f"{new_lab}/image.tar", "."], check=True, timeout=120)
+        done = as_a_user(Path(new_lab), "labuser:300000:65536\n", WITHOUT_ROOT, "ulimit -n 4096")
+    expected = "[b'root', b'n2', b'table', b'inet', b'trial', b'1000', b'SSH-2.0']"
+    assert done.stdout.splitlines() == [expected, "False"], done.stderr
 
 
 @pytest.mark.parametrize(

@@ -102,7 +102,7 @@ class Site:
             output_of(box.start("sh", "-c", unpack))
 
     @property
-    def given(self) -> tuple[str, ...]:
+    def options(self) -> tuple[str, ...]:
         return ("-F", str(self.config), "--hosts", ",".join(HOSTS))
 
     def login(self, host: str, script: str) -> subprocess.Popen[str]:
@@ -126,7 +126,7 @@ class Site:
         self.config = self.box.home / "ssh_config"
         self.config.write_text(plain)
 
-    def in_mid_run(self, name: str, last: dict[str, Any], for_s: int, *words: str) -> subprocess.Popen[str]:
+    def in_mid_run(self, name: str, last: dict[str, Any], for_s: int, *argv: str) -> subprocess.Popen[str]:
         """A controller whose faults have all begun.  Its results are in the folder `name`."""
         pace, home = self.kind.pace, self.box.home
         planned = [
@@ -136,21 +136,23 @@ class Site:
         ]
         acts = {"majority_at_s": 3, "everyone_at_s": 8, "duration_s": 12}
         schedule = {"schema": 2, "seed": SEED, "servers": 3, "calm_s": 1, "faults": planned}
-        (home / "schedule.json").write_text(json.dumps(schedule | {act: (for_s + s) * pace for act, s in acts.items()}))
+        (home / "schedule.json").write_text(
+            json.dumps(schedule | {phase: (for_s + s) * pace for phase, s in acts.items()})
+        )
         (home / "plan.toml").write_text(
             f"time.start_s = {60 * pace}\nensemble.tick_ms = {500 * pace}\n"
             f"workload = {{ workers = 1, rate_per_s = {5 / pace} }}\n"
         )
         files = ("--plan", "plan.toml", "--schedule", "schedule.json", "--results", name)
-        controller = self.box.start_onethrone("run", *files, *words)
+        controller = self.box.start_onethrone("run", *files, *argv)
 
-        def begun() -> bool:
+        def has_begun() -> bool:
             assert controller.poll() is None, "".join(controller.communicate())
             history = home / name / "current" / "history.jsonl"
             assert not (history.exists() and faults(history, "fail") + faults(history, "info"))
             return history.exists() and len(faults(history, "ok")) == len(planned)
 
-        until(begun, 150 * pace, "every fault has begun", every_s=0.25 * pace)
+        until(has_begun, 150 * pace, "every fault has begun", every_s=0.25 * pace)
         return controller
 
     def kill(self, controller: subprocess.Popen[str], pattern: str) -> float:
@@ -166,27 +168,27 @@ class Site:
         return killed
 
 
-def goes(what: str, left: Callable[[], object], since: float, lease_s: float = 0) -> None:
+def disappears(description: str, remaining: Callable[[], object], since: float, lease_s: float = 0) -> None:
     """Fails if a look that began after the lease and the grace still finds something."""
     time.sleep(max(0, since + lease_s - time.monotonic()))  # earlier looks would only slow the hosts down
     within_s = lease_s + GRACE_S
     while True:
         late = time.monotonic() - since > within_s
-        if not (found := left()):
-            print(f"{what}: gone after {time.monotonic() - since:.1f} s of {within_s} s")
+        if not (leftovers := remaining()):
+            print(f"{description}: gone after {time.monotonic() - since:.1f} s of {within_s} s")
             return
-        assert not late, f"{what}: after {within_s} s there is still {found}"
+        assert not late, f"{description}: after {within_s} s there is still {leftovers}"
         time.sleep(0.25)
 
 
 @pytest.mark.parametrize("kind", MADE)
-def test_nothing_but_the_image_is_left_when_controller_supervisor_and_keeper_are_killed(kind: HostKind) -> None:
+def test_nothing_but_the_image_is_left_when_controller_supervisor_and_init_are_killed(kind: HostKind) -> None:
     with sandbox(ordinary=kind.ordinary) as box:
         site, before = Site(kind, box), box.traces()
         controller = site.in_mid_run("killed", FULL, 200, "--hosts", kind.hosts, "--lease", str(6 * kind.lease_s))
         (folder,) = (trace for trace in box.traces() if trace.startswith("/var/tmp/"))
         killed = site.kill(controller, "harness[.]cli|provision[.]supervisor")
-        goes("the hosts", lambda: [*box.traces() - before, *container_host.cgroups_of(folder)], killed)
+        disappears("the hosts", lambda: [*box.traces() - before, *container_host.cgroups_of(folder)], killed)
         until_it_ends(controller, 60)
         assert site.image is None or any(site.image.iterdir())
 
@@ -195,26 +197,26 @@ def test_nothing_but_the_image_is_left_when_controller_supervisor_and_keeper_are
 def site(request: pytest.FixtureRequest) -> Iterator[Site]:
     """Hosts that outlive their runs, until `hosts down` removes every trace of them."""
     with sandbox(ordinary=request.param.ordinary) as box:
-        made, before = Site(request.param, box), box.traces()
-        box.onethrone("hosts", "up", "--hosts", made.kind.hosts, "--dir", made.folder)
-        if made.kind.sudo:
-            made.give_user()
-        made.seen("touch /root/ready")
-        yield made
-        box.onethrone("hosts", "down", "--dir", made.folder)
-        assert not made.folder.exists()
-        goes("the hosts", lambda: box.traces() - before, time.monotonic())
+        new_site, before = Site(request.param, box), box.traces()
+        box.onethrone("hosts", "up", "--hosts", new_site.kind.hosts, "--dir", new_site.folder)
+        if new_site.kind.sudo:
+            new_site.give_user()
+        new_site.seen("touch /root/ready")
+        yield new_site
+        box.onethrone("hosts", "down", "--dir", new_site.folder)
+        assert not new_site.folder.exists()
+        disappears("the hosts", lambda: box.traces() - before, time.monotonic())
 
 
 @pytest.fixture(scope="module")
 def run(site: Site) -> Path:
     """A run whose SSH connections are all killed, on the hosts' side, after its faults have begun."""
-    controller = site.in_mid_run("whole", KILL, 3, *site.given, "--lease", str(6 * site.kind.lease_s))
+    controller = site.in_mid_run("whole", KILL, 3, *site.options, "--lease", str(6 * site.kind.lease_s))
     for cut in [site.login(host, f"pkill -KILL -f '^sshd(-session)?: (root|{USER})'") for host in HOSTS]:
         until_it_ends(cut, DEADLINE_S)
-    said = "".join(until_it_ends(controller, DEADLINE_S))
-    print(said)
-    assert controller.returncode in (0, 2), said
+    output = "".join(until_it_ends(controller, DEADLINE_S))
+    print(output)
+    assert controller.returncode in (0, 2), output
     return run_of(site.box.home / "whole")
 
 
@@ -253,14 +255,14 @@ def test_a_run_leaves_nothing_on_its_hosts(site: Site, run: Path) -> None:
 
 def test_the_lease_undoes_what_a_killed_controller_did_and_clean_removes_its_files(site: Site) -> None:
     lease_s = site.kind.lease_s
-    controller = site.in_mid_run("killed", FULL, 200, *site.given, "--lease", str(lease_s))
+    controller = site.in_mid_run("killed", FULL, 200, *site.options, "--lease", str(lease_s))
     during = site.seen(IN_FORCE, RUNNING)
     killed = site.kill(controller, "harness[.]cli")
     for trace in ("^table inet onethrone", "^qdisc htb", "^T", "[.]pyz", "^onethrone /", "^faketime_shm"):
         assert re.search(trace, during, re.M), during
-    goes("the faults", lambda: site.seen(IN_FORCE), killed, lease_s)
+    disappears("the faults", lambda: site.seen(IN_FORCE), killed, lease_s)
     assert any("cut off" in reason for reason in check(site.box.home / "killed" / "latest").reasons)
-    goes("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * lease_s)
+    disappears("servers and injectors", lambda: site.seen(RUNNING), killed, 2 * lease_s)
     until_it_ends(controller, 60)
-    assert site.box.onethrone("heal", *site.given).count("is undone and removed") == len(HOSTS)
+    assert site.box.onethrone("heal", *site.options).count("is undone and removed") == len(HOSTS)
     assert site.seen(FILES) == ""

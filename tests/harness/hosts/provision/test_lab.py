@@ -202,7 +202,7 @@ def onethrone(*words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_a_standing_lab_outlives_the_command_that_made_it_until_it_is_ended(tmp_path: Path) -> None:
+def test_a_persistent_lab_outlives_the_command_that_made_it_until_it_is_ended(tmp_path: Path) -> None:
     at = str(tmp_path / "lab")
     up = onethrone("hosts", "up", "--hosts", "lab:2", "--dir", at, "--json")
     assert up.returncode == 0, up.stderr
@@ -315,7 +315,7 @@ def isolated(command: list[str]) -> list[str]:
         "interrupt",
         "kill the creator",
         "kill the supervisor",
-        "kill the keeper",
+        "kill init",
         "kill everything, then down",
         "kill the creator early",
     ],
@@ -395,7 +395,7 @@ def test_a_lab_can_be_made_without_root_though_something_is_mounted_below_var_li
 
 
 def test_a_user_without_sub_ids_is_told_what_to_do(open_folder: Path) -> None:
-    program = "from onethrone.harness.hosts.provision.lab import Lab\nfrom harness import UsageError\n"
+    program = "from onethrone.harness.hosts.provision.lab import Lab\nfrom onethrone.harness import UsageError\n"
     program += "try:\n  Lab.up(1)\nexcept UsageError as error:\n  print(error)"
     done = as_a_user(open_folder, "", program)
     assert "subuid" in done.stdout, done.stderr

@@ -20,10 +20,10 @@ pytestmark = [pytest.mark.lab, NEEDS_ROOT]
 NOBODY = 65534
 
 
-def folder_with(path: Path, mark: str = '{"supervisor": 1, "ephemeral": true}') -> Path:
+def folder_with(path: Path, marker: str = '{"supervisor": 1, "ephemeral": true}') -> Path:
     """Makes a folder that looks like a lab's, and returns a file in it that a sweep would remove."""
     path.mkdir()
-    (path / "lab.json").write_text(mark)
+    (path / "lab.json").write_text(marker)
     (path / "hosts").touch()
     return path / "hosts"
 
@@ -38,8 +38,8 @@ def test_a_sweep_follows_no_link(tmp_path: Path) -> None:
 def test_a_supervisor_spares_what_has_taken_the_place_of_its_folder(tmp_path: Path) -> None:
     program = "import sys; from onethrone.harness.hosts.provision.lab import Lab; "
     program += "print(Lab.up(1, sys.argv[1]).supervisor_pid); input()"
-    words = [sys.executable, "-u", "-c", program, str(tmp_path / "lab")]
-    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as creator:
+    argv = [sys.executable, "-u", "-c", program, str(tmp_path / "lab")]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as creator:
         assert creator.stdout is not None
         its_supervisor = Path(f"/proc/{int(creator.stdout.readline())}/cwd")
         shutil.rmtree(tmp_path / "lab")
@@ -58,8 +58,8 @@ def test_no_lab_is_kept_where_another_user_could_change_its_ssh_config(tmp_path:
 
 
 @pytest.mark.parametrize("mark", ['{"name": "mine"}', "[]", "text"])
-def test_down_refuses_a_folder_whose_lab_json_is_somebody_elses(tmp_path: Path, mark: str) -> None:
-    precious = folder_with(tmp_path / "project", mark)
+def test_down_refuses_a_folder_whose_lab_json_is_somebody_elses(tmp_path: Path, marker: str) -> None:
+    precious = folder_with(tmp_path / "project", marker)
     assert not supervisor.is_abandoned(str(precious.parent))
     with pytest.raises(UsageError):
         registry.provisioner("lab").down(precious.parent)

@@ -51,9 +51,9 @@ def toy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     registry.schemes.cache_clear()
 
 
-def onethrone(*words: object) -> subprocess.CompletedProcess[str]:
+def onethrone(*argv: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *map(str, words)],
+        [sys.executable, "-c", "from onethrone.harness.cli import main; main()", *map(str, argv)],
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,
@@ -132,8 +132,8 @@ def test_a_wrong_text_is_refused_with_the_reason_and_what_to_do(text: str, says:
 
 @pytest.mark.parametrize("words", [["run"], ["hosts", "check"], ["hosts", "up", "--dir", "x"]])
 @pytest.mark.parametrize("text", ["lab", "lab:0", "lab:99999999999", "lba:5"])
-def test_every_command_refuses_a_wrong_text_alike(words: list[str], text: str) -> None:
-    done = onethrone(*words, "--hosts", text)
+def test_every_command_refuses_a_wrong_text_alike(argv: list[str], text: str) -> None:
+    done = onethrone(*argv, "--hosts", text)
     assert done.returncode == 254
     with pytest.raises(UsageError) as caught:
         registry.parse(text)
@@ -152,10 +152,10 @@ def test_nothing_can_be_made_of_hosts_that_exist(tmp_path: Path) -> None:
 
 def test_a_plan_that_moves_to_other_hosts_takes_no_address_of_the_old_ones_along() -> None:
     old = HostsPlan(names=("a", "b"), network="10.99.0.0/24", addresses={"a": "10.99.0.1", "b": "10.99.0.2"})
-    kept = on_hosts(old, registry.parse("b,c"))
-    assert (kept.network, kept.addresses) == ("10.99.0.0/24", {"b": "10.99.0.2"})
-    made = on_hosts(old, registry.parse("lab:3"))
-    assert (made.network, made.addresses) == ("", {})
+    existing = on_hosts(old, registry.parse("b,c"))
+    assert (existing.network, existing.addresses) == ("10.99.0.0/24", {"b": "10.99.0.2"})
+    provisioned = on_hosts(old, registry.parse("lab:3"))
+    assert (provisioned.network, provisioned.addresses) == ("", {})
 
 
 # --- a provisioner that nobody here knows -----------------------------------------------------------------------------
@@ -171,6 +171,17 @@ def test_a_package_brings_a_scheme(toy: Path) -> None:
 def test_a_package_that_cannot_be_loaded_is_named(toy: Path) -> None:
     with pytest.raises(UsageError, match=r"tests\.harness\.no_such_module:PROVISIONER, which makes broken hosts"):
         registry.parse("broken:2")
+
+
+def test_a_provisioner_for_0_2_is_refused_with_the_new_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "old_hosts.py").write_text(
+        "class Old:\n    scheme = 'old'\n    parse = missing = up = down = list = print"
+    )
+    declare(tmp_path, "old = old_hosts:Old")
+    monkeypatch.syspath_prepend(str(tmp_path))
+    with pytest.raises(UsageError, match="it has no missing_tools") as caught:
+        registry.provisioner("old")
+    assert "`missing` is `missing_tools`" in caught.value.remedy
 
 
 def test_two_packages_with_one_scheme_are_refused(toy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -233,7 +244,7 @@ def test_down_may_be_called_twice_and_says_whether_there_was_something(toy: Path
 
 def test_down_removes_what_a_killed_controller_left(toy: Path, tmp_path: Path) -> None:
     program = (
-        "import sys, time\nfrom pathlib import Path\nfrom harness.hosts.provision import registry\n"
+        "import sys, time\nfrom pathlib import Path\nfrom onethrone.harness.hosts.provision import registry\n"
         "registry.up(registry.parse('toy:2'), Path(sys.argv[1]))\nprint('up', flush=True)\ntime.sleep(600)"
     )
     with subprocess.Popen(

@@ -19,10 +19,10 @@ PLAN = "time.start_s = 300\nnemesis.lease_s = 120\nbounds.convergence_s = 25\n"
 def test_a_run_freezes_a_machine_sets_its_clock_delays_its_packets_and_cuts_its_power(tmp_path: Path) -> None:
     """Nobody is accused, and the machine whose power was cut serves again."""
     (tmp_path / "plan.toml").write_text(PLAN)
-    given = ("--plan", tmp_path / "plan.toml", "--schedule", SCHEDULES / "whole-hosts.json", "--results", tmp_path)
-    ended = onethrone("run", "--hosts", "vms:3", "--time-limit", "300", "--allow-host-clock", *given, timeout_s=850)
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    print(ended.stderr, ended.stdout)
+    options = ("--plan", tmp_path / "plan.toml", "--schedule", SCHEDULES / "whole-hosts.json", "--results", tmp_path)
+    result = onethrone("run", "--hosts", "vms:3", "--time-limit", "300", "--allow-host-clock", *options, timeout_s=850)
+    assert result.returncode == 0, result.stdout + result.stderr
+    print(result.stderr, result.stdout)
     ops = list(read(run_of(tmp_path)))
     over = {op.f: op.value for op in ops if op.process == "nemesis" and op.type == "ok" and op.value["step"] == "stop"}
     assert over.keys() == {"freeze", "host-clock", "delay", "power-cut"}

@@ -98,19 +98,19 @@ class LoneServer:
         self.power.do(POWER_ON, "n1")
         self.start()
         with contextlib.closing(self._client()) as client:
-            found = set(client.read_all(ANSWER_S))
-        lost = self.acknowledged - found
-        print(f"epoch {self.epoch}: {len(self.acknowledged)} acknowledged, {len(found)} found, {len(lost)} lost")
+            values = set(client.read_all(ANSWER_S))
+        lost = self.acknowledged - values
+        print(f"epoch {self.epoch}: {len(self.acknowledged)} acknowledged, {len(values)} found, {len(lost)} lost")
         return lost
 
 
 @contextlib.contextmanager
 def lone_server(options: str = "") -> Iterator[LoneServer]:
-    with registry.hosts_for(registry.parse("vms:1"), print) as made:
-        assert made.power_command is not None
+    with registry.hosts_for(registry.parse("vms:1"), print) as hosts:
+        assert hosts.power_command is not None
         with (
-            Remote("n1", made.ssh_config, connect_deadline_s=60) as remote,
-            PowerController(made.power_command, 300) as power,
+            Remote("n1", hosts.ssh_config, connect_deadline_s=60) as remote,
+            PowerController(hosts.power_command, 300) as power,
         ):
             for name, content in (
                 ("node.pyz", build("onethrone.node", compiled=True)),

@@ -21,7 +21,7 @@ from onethrone.harness.hosts.provision.base import Hosts
 from onethrone.harness.hosts.reboots import await_boot, boot_id
 from onethrone.harness.hosts.root import SharedFolder
 from onethrone.harness.hosts.ssh.remote import Remote
-from tests.harness.hosts.provision.machines import left
+from tests.harness.hosts.provision.machines import leftovers
 from tests.support.lab_runs import until
 
 pytestmark = [pytest.mark.lab, pytest.mark.vms, pytest.mark.timeout(900)]
@@ -37,14 +37,14 @@ Start = Callable[[], Injector]
 
 
 @pytest.fixture(scope="module")
-def made() -> Iterator[Hosts]:
+def vm_hosts() -> Iterator[Hosts]:
     with registry.hosts_for(registry.parse("vms:1"), print) as hosts:
         yield hosts
 
 
 @pytest.fixture
-def remote(made: Hosts) -> Iterator[Remote]:
-    with Remote("n1", made.ssh_config, connect_deadline_s=60) as host:
+def remote(vm_hosts: Hosts) -> Iterator[Remote]:
+    with Remote("n1", vm_hosts.ssh_config, connect_deadline_s=60) as host:
         host.measure()
         yield host
 
@@ -59,8 +59,8 @@ def started(remote: Remote) -> Iterator[Start]:
         yield lambda: stack.enter_context(Injectors({"n1": own}, f"{RUN}/injector", lease_s=15))["n1"]
 
 
-def test_a_machine_has_every_capability_and_a_network_that_leads_nowhere(made: Hosts, remote: Remote) -> None:
-    (report,) = check_hosts(made.names, made.ssh_config)
+def test_a_machine_has_every_capability_and_a_network_that_leads_nowhere(vm_hosts: Hosts, remote: Remote) -> None:
+    (report,) = check_hosts(vm_hosts.names, vm_hosts.ssh_config)
     assert report.usable, report.findings
     assert set(report.capabilities.values()) == {""}
     assert clock_permission.obstacle(report.facts) == ""
@@ -68,9 +68,11 @@ def test_a_machine_has_every_capability_and_a_network_that_leads_nowhere(made: H
     assert "scope link" in route
 
 
-def test_a_frozen_machine_loses_the_time_and_one_without_power_what_was_not_synced(made: Hosts, remote: Remote) -> None:
-    assert made.power_command is not None
-    with PowerController(made.power_command, 60) as power:
+def test_a_frozen_machine_loses_the_time_and_one_without_power_what_was_not_synced(
+    vm_hosts: Hosts, remote: Remote
+) -> None:
+    assert vm_hosts.power_command is not None
+    with PowerController(vm_hosts.power_command, 60) as power:
         uptime = "cut -d' ' -f1 /proc/uptime"
         began, before = time.monotonic(), float(remote.run(uptime, deadline_s=120).text)
         power.do("freeze", "n1")
@@ -82,7 +84,7 @@ def test_a_frozen_machine_loses_the_time_and_one_without_power_what_was_not_sync
         boot = boot_id(remote)
         remote.run("echo synced > /root/synced && sync && echo lost > /root/lost", deadline_s=120)
         power.do("power-off", "n1")
-        assert status(made.power_command, "n1") == "off"
+        assert status(vm_hosts.power_command, "n1") == "off"
         power.do("power-on", "n1")
         await_boot(remote, SharedFolder(remote, "", RUN), "/root/none")
         assert boot_id(remote) != boot
@@ -98,8 +100,8 @@ def test_a_machines_clock_is_set_and_right_again_however_the_fault_ends(remote: 
     right_s = lead_s()
     for how, command in ENDS.items():
         injector = started()
-        order = {"fault": "f1", "change": "jump", "offset_ms": -3_600_000}
-        verified = injector.request("host-clock", 60, **order).expect()
+        request = {"fault": "f1", "change": "jump", "offset_ms": -3_600_000}
+        verified = injector.request("host-clock", 60, **request).expect()
         assert verified["ahead_ms"] == pytest.approx(-3_600_000, abs=1)
         assert lead_s() - right_s == pytest.approx(-3600, abs=0.1)
         if how == "undone":
@@ -153,7 +155,7 @@ def test_a_disk_is_slow_and_fails_and_nothing_of_it_stays_however_the_fault_ends
             remote.run(f"python3 -c {shlex.quote(command)}", deadline_s=60)
         if how == "watchdog killed":
             clean(remote, "/var/lib/onethrone")
-        until(lambda: not left(remote), 120, f"nothing is left ({how})", every_s=1)
+        until(lambda: not leftovers(remote), 120, f"nothing is left ({how})", every_s=1)
         clean(remote, "/var/lib/onethrone", force=True)
 
 
@@ -174,7 +176,7 @@ def test_a_disk_that_lied_has_only_what_came_before_and_nothing_of_it_stays(remo
     injector.close()
     state = json.loads(remote.run(f"cat {RUN}/injector/state.json", deadline_s=60).text)
     remote.run(f"kill -9 {state['injector'][1][0]}", deadline_s=60)
-    until(lambda: not left(remote), 120, "nothing is left", every_s=1)
+    until(lambda: not leftovers(remote), 120, "nothing is left", every_s=1)
 
 
 def test_a_disk_that_hangs_holds_up_no_other_request_and_its_lie_is_in_doubt(remote: Remote, started: Start) -> None:
@@ -193,7 +195,7 @@ def test_a_disk_that_hangs_holds_up_no_other_request_and_its_lie_is_in_doubt(rem
     suspend(2)  # DM_SUSPEND_FLAG
     try:
         injector.send(lie := injector.prepare({"do": "lie", "fault": "f1"}))
-        until(has_given_up, 300, "the lie is taken back", every_s=1)
+        until(has_given_up, 300, "the lie is undone", every_s=1)
     finally:
         suspend(0)
     answer = injector.wait(lie, time.monotonic() + 300)

@@ -24,7 +24,7 @@ from onethrone.harness.hosts.host_clock import DRIFT
 from onethrone.harness.hosts.provision import registry
 from onethrone.harness.hosts.provision.base import Hosts
 from onethrone.harness.hosts.ssh.remote import Remote
-from tests.harness.hosts.provision.machines import left
+from tests.harness.hosts.provision.machines import leftovers
 from tests.support.lab_runs import onethrone, run_of
 
 pytestmark = [pytest.mark.lab, pytest.mark.vms, pytest.mark.timeout(1900)]
@@ -54,8 +54,8 @@ BUGS = {
 
 @pytest.fixture(scope="module")
 def hosts() -> Iterator[Hosts]:
-    with registry.hosts_for(registry.parse("vms:3"), print) as made:
-        yield made
+    with registry.hosts_for(registry.parse("vms:3"), print) as vm_hosts:
+        yield vm_hosts
 
 
 def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str = "", act_s: float = 2) -> Path:
@@ -70,10 +70,10 @@ def run_with(hosts: Hosts, folder: Path, faults: list[dict[str, Any]], plan: str
     times = {"calm_s": 1, "majority_at_s": over_s, "everyone_at_s": over_s + act_s, "duration_s": over_s + 2 * act_s}
     named = [{"id": f"f{number}", **fault} for number, fault in enumerate(faults, 1)]
     (folder / "schedule.json").write_text(json.dumps({"schema": 2, "seed": 7, "servers": 3, **times, "faults": named}))
-    given = ("--plan", folder / "plan.toml", "--schedule", folder / "schedule.json", "--results", folder)
-    ended = onethrone("run", *given, timeout_s=1800)
-    print(ended.stderr, ended.stdout)
-    assert ended.returncode in (0, 1, 2)
+    options = ("--plan", folder / "plan.toml", "--schedule", folder / "schedule.json", "--results", folder)
+    result = onethrone("run", *options, timeout_s=1800)
+    print(result.stderr, result.stdout)
+    assert result.returncode in (0, 1, 2)
     ops = list(read(run_of(folder)))
     assert ops[-1].value["complete"] is True
     assert len(steps(ops, "start", "ok")) == len(steps(ops, "stop", "ok")) == len(faults)
@@ -146,24 +146,24 @@ def test_servers_whose_disks_lied_lose_writes_and_are_not_accused(hosts: Hosts, 
     lie = {"kind": "disk-lying", "for_s": 8}
     run = run_with(hosts, tmp_path, [{**lie, "at_s": 2, "targets": "follower"}, {**lie, "at_s": 25, "targets": "all"}])
     ops, verdict = list(read(run)), check(run)
-    for step, kept in (("start", False), ("stop", True)):
+    for step, write_kept in (("start", False), ("stop", True)):
         assert [one["write_kept"] for op in steps(ops, step, "ok") for one in op.value["evidence"].values()] == [
-            kept
+            write_kept
         ] * 4
     assert verdict.valid == "unknown"
     assert ("durability", "disk-lied") in {(reason.promise, reason.code) for reason in verdict.unknown}
     for name in hosts.names:
         with Remote(name, hosts.ssh_config) as remote:
-            assert not left(remote)
+            assert not leftovers(remote)
 
 
-# ---- a machine that stands still ----
+# ---- a frozen machine ----
 
 
 class Reading(NamedTuple):
     """A host's monotonic clock, between two readings of ours.  Nanoseconds."""
 
-    asked: int
+    sent: int
     host: int
     answered: int
 
@@ -181,9 +181,9 @@ def clocks_read(hosts: Hosts) -> Iterator[dict[str, list[Reading]]]:
             assert login.stdin is not None
             assert login.stdout is not None
             while not over.wait(0.5):
-                asked = time.monotonic_ns()
+                sent = time.monotonic_ns()
                 login.stdin.write(b"\n")
-                readings[name].append(Reading(asked, int(login.stdout.readline()), time.monotonic_ns()))
+                readings[name].append(Reading(sent, int(login.stdout.readline()), time.monotonic_ns()))
 
     with ThreadPoolExecutor(len(readings)) as pool:
         asking = pool.map(ask, readings)
@@ -198,7 +198,7 @@ def origins(op: Op, readings: list[Reading]) -> tuple[float, float]:
     """From when to when, by our clock, the run can have begun if the time of this op is right within its error."""
     at = op.host_time
     assert at is not None
-    earliest = max(one.asked + (at - one.host) * (1 - DRIFT) for one in readings if one.host <= at)
+    earliest = max(one.sent + (at - one.host) * (1 - DRIFT) for one in readings if one.host <= at)
     latest = min(one.answered - (one.host - at) * (1 - DRIFT) for one in readings if one.host >= at)
     return earliest - op.latest, latest - op.earliest
 
@@ -217,6 +217,6 @@ def test_the_times_of_a_leader_that_was_frozen_are_right_and_it_is_not_accused(h
     assert not [op for op in own if frozen.time < op.earliest and op.latest < thawing.time]
     assert [op.value["role"] for op in own if op.f == "state" and op.latest < frozen.time][-1] == "LEADING"
     assert any(op.f == "state" and op.earliest > thawing.time for op in own)
-    stood = [op.value["late_ns"] for op in ops if op.f == "starved" and op.value.get("stood_still")]
-    assert max(stood) > 0.9 * (thawing.time - frozen.time)
+    stalls = [op.value["late_ns"] for op in ops if op.f == "starved" and op.value.get("stood_still")]
+    assert max(stalls) > 0.9 * (thawing.time - frozen.time)
     assert check(run).valid is True

@@ -50,8 +50,8 @@ def traces(directory: Path) -> dict[str, list[str]]:
         "interfaces": sorted(os.listdir("/sys/class/net")),
         "files": sorted(
             # os.walk goes on when a directory vanishes under it.
-            os.path.join(place, name)
-            for place, inner, names in os.walk(directory.parent)
+            os.path.join(folder, name)
+            for folder, inner, names in os.walk(directory.parent)
             for name in (*inner, *names)
         ),
     }
@@ -69,9 +69,9 @@ def wait_until_clean(before: dict[str, list[str]], directory: Path) -> dict[str,
     while True:
         reap()
         now = traces(directory)
-        left = {kind: [one for one in now[kind] if one not in before[kind]] for kind in now}
-        if not any(left.values()) or time.monotonic() > until:
-            return left
+        leftovers = {kind: [one for one in now[kind] if one not in before[kind]] for kind in now}
+        if not any(leftovers.values()) or time.monotonic() > until:
+            return leftovers
         time.sleep(0.01)
 
 
@@ -91,9 +91,9 @@ def end(way: str, creator: "subprocess.Popen[str]", supervisor: int, directory: 
         creator.send_signal(signal.SIGINT)
     elif way == "kill the supervisor":
         os.kill(supervisor, signal.SIGKILL)
-    elif way == "kill the keeper":
-        _sweeper, keeper = children_of(supervisor)
-        os.kill(keeper, signal.SIGKILL)
+    elif way == "kill init":
+        _sweeper, init = children_of(supervisor)
+        os.kill(init, signal.SIGKILL)
     elif way == "kill everything, then down":
         os.kill(supervisor, signal.SIGSTOP)
         for pid in (*children_of(supervisor), supervisor):
@@ -120,7 +120,10 @@ def one_way(way: str, directory: Path) -> dict[str, object]:
     )
     assert creator.stdout is not None
     supervisor = int(creator.stdout.readline())
-    during = {kind: len([one for one in found if one not in before[kind]]) for kind, found in traces(directory).items()}
+    during = {
+        kind: len([one for one in traces_found if one not in before[kind]])
+        for kind, traces_found in traces(directory).items()
+    }
     end(way, creator, supervisor, directory)
     return {"during": during, "left": wait_until_clean(before, directory)}
 
@@ -139,7 +142,7 @@ def killed_while_it_comes_up(directory: Path) -> dict[str, object]:
     whole_s = time.monotonic() - started
     creator.kill()
     creator.wait()
-    left = wait_until_clean(before, directory)
+    leftovers = wait_until_clean(before, directory)
     came_up_with_files = 0
     steps = 16
     for step in range(steps):
@@ -152,9 +155,9 @@ def killed_while_it_comes_up(directory: Path) -> dict[str, object]:
         creator.kill()
         came_up_with_files += directory.exists()
         creator.wait()
-        if not any(left.values()):
-            left = wait_until_clean(before, directory)
-    return {"during": {"files": came_up_with_files}, "left": left}
+        if not any(leftovers.values()):
+            leftovers = wait_until_clean(before, directory)
+    return {"during": {"files": came_up_with_files}, "left": leftovers}
 
 
 def main() -> None:

@@ -120,9 +120,9 @@ def test_a_command_without_input_reads_nothing(remote: Remote) -> None:
 
 
 def test_words_reach_the_command_as_they_are(remote: Remote) -> None:
-    words = ["a b", "$HOME", "'", '"', "\\", "*", "", "new\nline", "ü"]
-    done = remote.run(["python3", "-c", "import sys; print(sys.argv[1:])", *words])
-    assert done.text == str(words)
+    argv = ["a b", "$HOME", "'", '"', "\\", "*", "", "new\nline", "ü"]
+    done = remote.run(["python3", "-c", "import sys; print(sys.argv[1:])", *argv])
+    assert done.text == str(argv)
 
 
 def test_a_failed_command_tells_host_command_status_and_output(remote: Remote) -> None:
@@ -147,15 +147,15 @@ def test_a_resident_command_is_talked_to_in_lines(remote: Remote) -> None:
     assert process.alive
     process.close()
     assert not process.alive
-    ended = remote.spawn("printf 'one\\nno newline'; exit 3")
-    assert [ended.read_line(60), ended.read_line(60), ended.read_line(60)] == [b"one", b"no newline", None]
-    assert ended.wait(60) == ended.status == 3
-    wait_until(lambda: ended._channel.closed)
+    finished = remote.spawn("printf 'one\\nno newline'; exit 3")
+    assert [finished.read_line(60), finished.read_line(60), finished.read_line(60)] == [b"one", b"no newline", None]
+    assert finished.wait(60) == finished.status == 3
+    wait_until(lambda: finished._channel.closed)
     with pytest.raises(HostError, match="has ended"):
-        ended.send_line(b"too late")
+        finished.send_line(b"too late")
 
 
-def test_a_lost_connection_is_told_to_who_waits_and_made_again_for_who_comes(sshd: Sshd, ssh: SshTransport) -> None:
+def test_a_lost_connection_is_reported_to_who_waits_and_made_again_for_who_comes(sshd: Sshd, ssh: SshTransport) -> None:
     with Remote("here", sshd.config, ssh=ssh) as remote:
         process = remote.spawn("cat")
         process.send_line(b"1")
@@ -170,16 +170,16 @@ def test_a_lost_connection_is_told_to_who_waits_and_made_again_for_who_comes(ssh
 def test_a_connection_is_lost_as_soon_as_its_channels_are(
     sshd: Sshd, ssh: SshTransport, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    unlink, heard = vars(Channel)["_unlink"], threading.Event()
+    unlink, released = vars(Channel)["_unlink"], threading.Event()
     with Remote("here", sshd.config, ssh=ssh) as remote:
         process = remote.spawn("cat")
-        monkeypatch.setattr(Channel, "_unlink", lambda channel: (unlink(channel), heard.wait(60)))
+        monkeypatch.setattr(Channel, "_unlink", lambda channel: (unlink(channel), released.wait(60)))
         sshd.signal_sessions(signal.SIGKILL)
         try:
             with pytest.raises(ConnectionLost):
                 process.read_line(60)
         finally:
-            heard.set()
+            released.set()
 
 
 def test_only_what_may_run_twice_runs_twice(sshd: Sshd, tmp_path: Path, ssh: SshTransport) -> None:

@@ -37,11 +37,11 @@ def test_a_changed_host_key_is_refused_also_where_a_new_one_is_accepted(
 
 
 def test_a_new_host_key_is_written_down_when_that_is_wanted(sshd: Sshd, ssh: SshTransport) -> None:
-    known = sshd.known_hosts.read_text()
+    known_hosts = sshd.known_hosts.read_text()
     sshd.known_hosts.write_text("")
     with Remote("here", sshd.config, ssh=ssh, accept_new=True) as remote:
         remote.connect()
-    assert sshd.known_hosts.read_text().split()[:3] == known.split()[:3]
+    assert sshd.known_hosts.read_text().split()[:3] == known_hosts.split()[:3]
     with Remote("here", sshd.config, ssh=ssh) as remote:
         remote.connect()
 
@@ -66,15 +66,15 @@ def test_revoked_hashed_aliased_and_doubled_keys_are_read_as_openssh_reads_them(
 
 
 def test_a_refused_login_says_what_was_tried(sshd: Sshd, tmp_path: Path, ssh: SshTransport) -> None:
-    make_key(tmp_path / "stranger")
+    make_key(tmp_path / "unknown_key")
     make_key(tmp_path / "locked", passphrase="secret")
-    sshd.write_config(f"  IdentityFile {tmp_path}/locked", IdentityFile=str(tmp_path / "stranger"))
+    sshd.write_config(f"  IdentityFile {tmp_path}/locked", IdentityFile=str(tmp_path / "unknown_key"))
     with pytest.raises(HostError) as caught:
         Remote("here", sshd.config, ssh=ssh).connect()
     if ssh == "openssh":
         assert "Permission denied (publickey)" in caught.value.output
     else:
-        assert "stranger: refused" in caught.value.output
+        assert "unknown_key: refused" in caught.value.output
         assert "locked: has a passphrase" in caught.value.output
         assert "authorized_keys" in caught.value.remedy
 
@@ -186,7 +186,7 @@ def test_the_command_to_try_by_hand_names_the_config(tmp_path: Path) -> None:
     assert raised.value.remedy.endswith(f"try: ssh -F '{config}' gone")
 
 
-def test_a_host_name_that_nobody_knows_is_refused_in_words(tmp_path: Path) -> None:
+def test_a_host_name_that_nobody_knows_is_refused_with_a_reason(tmp_path: Path) -> None:
     (tmp_path / "config").write_text("Host here\n  HostName no-such-host.invalid\n")
     with pytest.raises(HostError, match="connecting to no-such-host") as refused:
         Remote("here", tmp_path / "config", ssh="paramiko", connect_deadline_s=SLACK_S).connect()

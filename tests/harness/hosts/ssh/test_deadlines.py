@@ -56,9 +56,9 @@ def test_a_listener_that_closes_says_where_it_failed(sshd: Sshd, ssh: SshTranspo
             remote.connect()
 
 
-@pytest.mark.parametrize("what", ["run", "spawn", "put", "get"])
+@pytest.mark.parametrize("operation", ["run", "spawn", "put", "get"])
 def test_a_stopped_session_is_given_up_at_the_deadline(
-    sshd: Sshd, tmp_path: Path, what: str, ssh: SshTransport
+    sshd: Sshd, tmp_path: Path, operation: str, ssh: SshTransport
 ) -> None:
     remote = Remote("here", sshd.config, ssh=ssh)
     remote.connect()
@@ -70,14 +70,14 @@ def test_a_stopped_session_is_given_up_at_the_deadline(
     }
     with stopped(sshd):
         with returns_within(1 + GRACE_S), pytest.raises(DeadlinePassed):
-            calls[what]()
+            calls[operation]()
         with returns_within(0):
             remote.close()
 
 
-@pytest.mark.parametrize("what", ["run", "spawn", "get"])
+@pytest.mark.parametrize("operation", ["run", "spawn", "get"])
 def test_a_session_that_stops_before_the_command_begins_is_given_up_at_the_deadline(
-    sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str, ssh: SshTransport
+    sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, operation: str, ssh: SshTransport
 ) -> None:
     """The channel is open, and the answer to `exec` never comes: paramiko waits for it without any bound."""
     remote = Remote("here", sshd.config, ssh=ssh)
@@ -99,7 +99,7 @@ def test_a_session_that_stops_before_the_command_begins_is_given_up_at_the_deadl
     }
     try:
         with returns_within(1 + GRACE_S), pytest.raises(DeadlinePassed):
-            calls[what]()
+            calls[operation]()
     finally:
         sshd.signal_sessions(signal.SIGCONT)
         remote.close()

@@ -22,25 +22,25 @@ from tests.support.sshd import Sshd
 
 
 def test_a_file_is_put_whole_and_not_sent_again(remote: Remote, tmp_path: Path) -> None:
-    place = tmp_path / "made" / "for it" / "file's"
-    assert remote.put(b"first", str(place), 0o755)
-    assert (place.read_bytes(), place.stat().st_mode & 0o777) == (b"first", 0o755)
-    inode = place.stat().st_ino
-    assert not remote.put(b"first", str(place), 0o600)
-    assert (place.stat().st_ino, place.stat().st_mode & 0o777) == (inode, 0o600)
-    with place.open("rb") as old:
+    target = tmp_path / "made" / "for it" / "file's"
+    assert remote.put(b"first", str(target), 0o755)
+    assert (target.read_bytes(), target.stat().st_mode & 0o777) == (b"first", 0o755)
+    inode = target.stat().st_ino
+    assert not remote.put(b"first", str(target), 0o600)
+    assert (target.stat().st_ino, target.stat().st_mode & 0o777) == (inode, 0o600)
+    with target.open("rb") as old:
         (tmp_path / "local").write_bytes(b"second" * 100_000)
-        assert remote.put(tmp_path / "local", str(place))
+        assert remote.put(tmp_path / "local", str(target))
         assert old.read() == b"first"
-    assert place.read_bytes() == b"second" * 100_000
-    assert [path.name for path in place.parent.iterdir()] == ["file's"]
+    assert target.read_bytes() == b"second" * 100_000
+    assert [path.name for path in target.parent.iterdir()] == ["file's"]
 
 
 def test_a_file_whose_connection_is_lost_on_the_way_is_sent_again(
     remote: Remote, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The connection may go because another thread gave it up."""
-    place, content = tmp_path / "file", os.urandom(1 << 20) * 40
+    target, content = tmp_path / "file", os.urandom(1 << 20) * 40
     sent: list[int] = []
     send, packets = Channel.send, itertools.count()
 
@@ -54,20 +54,20 @@ def test_a_file_whose_connection_is_lost_on_the_way_is_sent_again(
         return send(channel, data)
 
     monkeypatch.setattr(Channel, "send", give_up)
-    assert remote.put(content, str(place), deadline_s=2 * SLACK_S)
+    assert remote.put(content, str(target), deadline_s=2 * SLACK_S)
     assert 0 < sent[0] < len(content)
-    assert place.read_bytes() == content
+    assert target.read_bytes() == content
     until = time.monotonic() + SLACK_S
-    while len(left := [path.name for path in tmp_path.iterdir()]) > 1 and time.monotonic() < until:
+    while len(names := [path.name for path in tmp_path.iterdir()]) > 1 and time.monotonic() < until:
         time.sleep(0.05)
-    assert left == ["file"]
+    assert names == ["file"]
 
 
 def test_a_part_of_a_file_is_not_put_in_its_place(tmp_path: Path) -> None:
-    words = ["sh", "-c", PUT, "sh", str(tmp_path / "file"), str(tmp_path / "file.new"), "644", "10"]
-    assert subprocess.run(words, input=b"too short", timeout=SLACK_S, check=False).returncode == 1
+    argv = ["sh", "-c", PUT, "sh", str(tmp_path / "file"), str(tmp_path / "file.new"), "644", "10"]
+    assert subprocess.run(argv, input=b"too short", timeout=SLACK_S, check=False).returncode == 1
     assert [*tmp_path.iterdir()] == []
-    assert subprocess.run(words, input=b"it is here", timeout=SLACK_S, check=False).returncode == 0
+    assert subprocess.run(argv, input=b"it is here", timeout=SLACK_S, check=False).returncode == 0
     assert [path.name for path in tmp_path.iterdir()] == ["file"]
 
 

@@ -41,14 +41,14 @@ def temporary(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 def processes(directory: Path) -> list[int]:
     """The processes that have this directory in their command line: `ssh`, and the shell that watches over it."""
-    found = []
+    matches = []
     for entry in Path("/proc").iterdir():
         try:
             if entry.name.isdecimal() and os.fsencode(directory) in (entry / "cmdline").read_bytes():
-                found.append(int(entry.name))
+                matches.append(int(entry.name))
         except OSError:
             continue
-    return found
+    return matches
 
 
 def test_a_killed_controller_leaves_no_ssh_behind(sshd: Sshd, temporary: Path) -> None:

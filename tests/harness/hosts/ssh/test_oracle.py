@@ -33,17 +33,17 @@ def test_it_is_as_openssh_does(world: World, title: str, monkeypatch: pytest.Mon
         monkeypatch.setenv(variable, world.fill(value))
     name, known, config = world.fill(variant.name), world.fill(variant.known), complete(world, variant)
     oracle = world.oracle(world.write(config, known), name, os.environ)
-    assert oracle.connected == variant.connects, oracle.said
+    assert oracle.connected == variant.connects, oracle.output
     assert not oracle.connected or oracle.trail
     openssh = world.ours(world.write(config, known), name, "openssh")
-    assert openssh == oracle, openssh.said
+    assert openssh == oracle, openssh.output
     paramiko = world.ours(world.write(config, known), name, "paramiko")
-    assert "\udcfc" not in openssh.said + paramiko.said  # which no terminal takes
+    assert "\udcfc" not in openssh.output + paramiko.output  # which no terminal takes
     if variant.paramiko == SAME:
-        assert paramiko == oracle, paramiko.said
+        assert paramiko == oracle, paramiko.output
     else:
         assert not paramiko.connected
-        assert "--ssh openssh" in paramiko.said
+        assert "--ssh openssh" in paramiko.output
 
 
 def complete(world: World, variant: Variant) -> bytes:

@@ -48,7 +48,7 @@ class Seen:
     trail: tuple[str, ...] = ()
     saved: tuple[str, ...] = ()
     """The known_hosts file afterwards; of a hashed name only that it is one."""
-    said: str = field(default="", compare=False)
+    output: str = field(default="", compare=False)
 
 
 class World:
@@ -88,10 +88,10 @@ class World:
         self._start_agents()
 
     def _serve(self, name: str, *settings: str) -> Sshd:
-        place = self.directory / name
-        place.mkdir()
+        path = self.directory / name
+        path.mkdir()
         allowed = f"AuthorizedKeysFile {self.directory}/authorized_keys"
-        return self.stack.enter_context(Sshd(place, *_SSHD, *settings, allowed))
+        return self.stack.enter_context(Sshd(path, *_SSHD, *settings, allowed))
 
     def _make_keys(self) -> None:
         here = self.directory
@@ -152,12 +152,12 @@ class World:
         self._keygen(
             "-s", str(self.directory / "ca"), "-I", "held", "-n", self.values["me"], str(self.directory / "held.pub")
         )
-        strangers = []
+        unknown_keys = []
         for number in range(8):
-            make_key(self.directory / f"stranger{number}")
-            strangers.append(f"stranger{number}")
+            make_key(self.directory / f"unknown{number}")
+            unknown_keys.append(f"unknown{number}")
         for name, held in {
-            "crowded": [*strangers, "right"],
+            "crowded": [*unknown_keys, "right"],
             "certified": ["held"],
             "plain": ["id2"],
         }.items():
@@ -179,31 +179,31 @@ class World:
                     stdin=subprocess.DEVNULL,
                     env=os.environ | {"SSH_AUTH_SOCK": str(path)},
                 )
-        for gone in ("held", "held-cert.pub"):
-            (self.directory / gone).unlink()
+        for removed in ("held", "held-cert.pub"):
+            (self.directory / removed).unlink()
 
     @staticmethod
-    def _keygen(*words: str) -> None:
-        command = ["ssh-keygen", "-q", *words]
+    def _keygen(*argv: str) -> None:
+        command = ["ssh-keygen", "-q", *argv]
         subprocess.run(command, check=True, timeout=DEADLINE_S, stdin=subprocess.DEVNULL, capture_output=True)
 
     # --- tries --------------------------------------------------------------------------------------------------------
 
     def fill(self, template: str) -> str:
         """The template with our values for its {names}; its other braces stay."""
-        return re.sub(r"\{(\w+)\}", lambda found: self.values.get(found[1], found[0]), template)
+        return re.sub(r"\{(\w+)\}", lambda match: self.values.get(match[1], match[0]), template)
 
     def write(self, config: bytes, known: str) -> Path:
         """Write the config, and both known_hosts files with these lines."""
         path = self.directory / "config"
         path.write_bytes(config)
-        for place in (self.directory / "known_hosts", self.keys / "known hosts"):
-            place.write_bytes(known.encode("latin-1"))
+        for file in (self.directory / "known_hosts", self.keys / "known hosts"):
+            file.write_bytes(known.encode("latin-1"))
         return path
 
     def oracle(self, config: Path, name: str, environment: Mapping[str, str]) -> Seen:
         """What OpenSSH makes of it."""
-        marks = self._marks()
+        offsets = self._log_offsets()
         done = subprocess.run(
             ["ssh", "-F", str(config), "-o", "BatchMode=yes", "-o", "ConnectTimeout=20", "-T", name, "echo in"],
             capture_output=True,
@@ -212,36 +212,36 @@ class World:
             stdin=subprocess.DEVNULL,
             env=environment,
         )
-        return self._seen(done.stdout == b"in\n", marks, done.stderr.decode(errors="replace"))
+        return self._seen(done.stdout == b"in\n", offsets, done.stderr.decode(errors="replace"))
 
     def ours(self, config: Path, name: str, transport: SshTransport) -> Seen:
         """What one of our transports makes of it."""
-        marks = self._marks()
+        offsets = self._log_offsets()
         try:
             with Remote(name, config, ssh=transport, connect_deadline_s=DEADLINE_S) as remote:
-                return self._seen(remote.run("echo in").text == "in", marks, "")
+                return self._seen(remote.run("echo in").text == "in", offsets, "")
         except (HarnessError, UsageError) as error:
-            return self._seen(False, marks, str(error))
+            return self._seen(False, offsets, str(error))
 
-    def _marks(self) -> dict[str, int]:
+    def _log_offsets(self) -> dict[str, int]:
         return {name: (server.directory / "sshd.log").stat().st_size for name, server in self.servers.items()}
 
-    def _seen(self, connected: bool, marks: Mapping[str, int], said: str) -> Seen:
+    def _seen(self, connected: bool, offsets: Mapping[str, int], output: str) -> Seen:
         known = (self.directory / "known_hosts").read_bytes().decode("latin-1")
         saved = tuple(re.sub(r"^\|1\|\S+", "|hashed|", line) for line in known.splitlines())
         if not connected:
-            return Seen(False, (), saved, said)
+            return Seen(False, (), saved, output)
         trail = []
         for name, server in self.servers.items():
             with (server.directory / "sshd.log").open(errors="replace") as log:
-                log.seek(marks[name])
+                log.seek(offsets[name])
                 new = log.read()
             # OpenSSH asks for a certificate of the key where it can, and without its authority takes the key in it.
             algorithms = re.findall(r"kex: host key algorithm: (\S+?)(?:-cert-v01@openssh.com)?\s", new)
-            for algorithm, (user, place, key) in zip(
+            for algorithm, (user, path, key) in zip(
                 algorithms,
                 re.findall(r"Accepted publickey for (\S+) from (\S+) port \d+ ssh2: ([^\r\n]*)", new),
                 strict=False,
             ):
-                trail.append(f"{name} {algorithm} {user} {place} {key}")
-        return Seen(connected, tuple(trail), saved, said)
+                trail.append(f"{name} {algorithm} {user} {path} {key}")
+        return Seen(connected, tuple(trail), saved, output)

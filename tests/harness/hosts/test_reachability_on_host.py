@@ -30,8 +30,8 @@ class Program:
         self._process.stdin.write(json.dumps(question) + "\n")
         self._process.stdin.flush()
         line = self._process.stdout.readline()
-        said: dict[str, Any] = json.loads(line)
-        return said
+        reply: dict[str, Any] = json.loads(line)
+        return reply
 
     def end(self) -> int:
         assert self._process.stdin is not None
@@ -64,9 +64,9 @@ def test_whoever_connects_learns_who_answered_and_else_why_nobody_did(python: st
         for process, token, address in ((first, "aa", one), (second, "bb", two)):
             places = [[protocol, address, 3888] for protocol in ("tcp", "udp")]
             assert process.ask(token=token, listen=places, free=[]) == {"listen": [0, 0], "free": []}
-        wanted = [["tcp", two, 3888, "bb"], ["udp", two, 3888, "bb"], ["tcp", one, 3888, "bb"]]
-        wanted += [["tcp", nobody, 3888, "cc"], ["udp", nobody, 3888, "cc"]]
-        assert first.ask(reach=wanted)["reach"] == [
+        targets = [["tcp", two, 3888, "bb"], ["udp", two, 3888, "bb"], ["tcp", one, 3888, "bb"]]
+        targets += [["tcp", nobody, 3888, "cc"], ["udp", nobody, 3888, "cc"]]
+        assert first.ask(reach=targets)["reach"] == [
             ["bb", ""],
             ["bb", ""],
             ["aa", ""],
@@ -83,9 +83,9 @@ def test_what_listens_and_says_nothing_is_no_answer(python: str) -> None:
         mute.bind((address, 3888))
         mute.listen()
         deaf.bind((address, 3888))
-        wanted = [[protocol, address, 3888, "aa"] for protocol in ("tcp", "udp")]
+        targets = [[protocol, address, 3888, "aa"] for protocol in ("tcp", "udp")]
         why = [["", "connected, but nothing was sent back"], ["", "timed out"]]
-        assert process.ask(reach=wanted)["reach"] == why
+        assert process.ask(reach=targets)["reach"] == why
 
 
 def test_a_port_is_free_unless_something_listens_there(python: str) -> None:
@@ -93,12 +93,12 @@ def test_a_port_is_free_unless_something_listens_there(python: str) -> None:
     with program(python) as process, socket.socket() as taken:
         taken.bind((address, 3888))
         taken.listen()
-        said = process.ask(
+        reply = process.ask(
             token="aa",
             listen=[["tcp", address, 3888], ["udp", address, 3888], ["tcp", "192.0.2.1", 3888]],
             free=[["tcp", "0.0.0.0", 3888]],
         )
-        assert said == {"listen": [errno.EADDRINUSE, 0, errno.EADDRNOTAVAIL], "free": [errno.EADDRINUSE]}
+        assert reply == {"listen": [errno.EADDRINUSE, 0, errno.EADDRNOTAVAIL], "free": [errno.EADDRINUSE]}
 
 
 def test_it_ends_when_its_time_is_over(python: str) -> None:

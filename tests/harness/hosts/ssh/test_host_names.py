@@ -42,8 +42,10 @@ def test_openssh_knows_each_of_the_names_and_no_other_word(tmp_path: Path, line:
     config.write_text(f"{line}\n  Port 7777\n")
     for word in ("one", "two", "three", "#", "two#no"):
         command = ["ssh", "-G", "-F", str(config), "--", word]
-        said = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True, stdin=subprocess.DEVNULL)
-        assert ("port 7777" in said.stdout.splitlines()) == (word in host_names(config)), word
+        result = subprocess.run(
+            command, capture_output=True, text=True, timeout=60, check=True, stdin=subprocess.DEVNULL
+        )
+        assert ("port 7777" in result.stdout.splitlines()) == (word in host_names(config)), word
 
 
 def test_includes_are_followed_by_pattern_and_below_the_home_directory(

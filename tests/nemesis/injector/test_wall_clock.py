@@ -27,9 +27,9 @@ class Machine:
         self.ahead = 1_700_000_000 * SECOND
         self.refuses = ""
         self.due: list[tuple[int, Callable[[], None]]] = []
-        self.told: list[dict[str, Any]] = []
+        self.watchdog_states: list[dict[str, Any]] = []
         self.notified: list[str] = []
-        self.operations = Operations(Host(str(folder), self._notify, self._later, self.told.append))
+        self.operations = Operations(Host(str(folder), self._notify, self._later, self.watchdog_states.append))
 
     def _notify(self, event: str, **_: Any) -> None:
         self.notified.append(event)
@@ -70,12 +70,12 @@ class Machine:
 
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
-    made = Machine(tmp_path)
-    monkeypatch.setattr(wall_clock, "set_clock", made.set)
-    monkeypatch.setattr(wall_clock, "read_clock", made.read)
-    monkeypatch.setattr(wall_clock, "since_boot", made.since_boot)
+    new_machine = Machine(tmp_path)
+    monkeypatch.setattr(wall_clock, "set_clock", new_machine.set)
+    monkeypatch.setattr(wall_clock, "read_clock", new_machine.read)
+    monkeypatch.setattr(wall_clock, "since_boot", new_machine.since_boot)
     monkeypatch.setattr(capabilities, "why_clock_is_shared", lambda: "")
-    return made
+    return new_machine
 
 
 def off_ms(machine: Machine) -> float:
@@ -92,7 +92,7 @@ def test_a_clock_that_was_set_is_right_again_with_the_time_that_passed(machine: 
     assert undone["ahead_before_ms"] == pytest.approx(offset_ms, abs=1)
     assert undone["ahead_ms"] == pytest.approx(0, abs=1)
     assert off_ms(machine) == pytest.approx(0, abs=1)
-    assert machine.told[-1]["host_clock"] is None
+    assert machine.watchdog_states[-1]["host_clock"] is None
 
 
 def test_a_clock_that_drifts_gains_with_the_time_until_the_fault_is_over(machine: Machine) -> None:
@@ -118,7 +118,7 @@ def test_what_another_fault_shifts_stays_shifted(machine: Machine) -> None:
 def test_whoever_heals_after_the_injector_puts_the_clock_right_once_or_twice(machine: Machine) -> None:
     machine.ask("host-clock", fault="f1", change="jump", offset_ms=HOUR_MS)
     machine.passes(30)
-    state = {"host_clock": machine.told[-1]["host_clock"]}
+    state = {"host_clock": machine.watchdog_states[-1]["host_clock"]}
     for _ in range(2):
         watchdog.heal(state, 0.0)
         assert off_ms(machine) == pytest.approx(0, abs=1)
@@ -129,11 +129,11 @@ def test_the_watchdog_knows_the_right_time_before_the_clock_is_set(machine: Mach
     machine.refuses = "Operation not permitted"
     with pytest.raises(Indeterminate, match="cannot be set: Operation not permitted"):
         machine.ask("host-clock", fault="f1", change="jump", offset_ms=HOUR_MS)
-    assert machine.told[0]["host_clock"]["lead"] == pytest.approx(1_700_000_000 * SECOND, abs=1e6)
+    assert machine.watchdog_states[0]["host_clock"]["lead"] == pytest.approx(1_700_000_000 * SECOND, abs=1e6)
 
 
 def test_after_a_boot_the_clock_is_left_alone(machine: Machine) -> None:
-    """CLOCK_BOOTTIME has begun anew, and the kernel has the time from its hardware."""
+    """CLOCK_BOOTTIME has restarted, and the kernel has the time from its hardware."""
     watchdog.heal({"host_clock": {"boot": "an earlier life", "lead": 0}}, 0.0)
     assert off_ms(machine) == 0
 

@@ -49,8 +49,8 @@ table inet firewalld {
 
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:
-    with Lab.up(3, tmp_path / "lab", ephemeral=False) as made:
-        yield made
+    with Lab.up(3, tmp_path / "lab", ephemeral=False) as hosts:
+        yield hosts
 
 
 def on_host(lab: Lab, host: str, command: str) -> str:
@@ -64,9 +64,9 @@ def everywhere(lab: Lab, command: str) -> None:
         on_host(lab, host, command.replace("{}", str(number)))
 
 
-def onethrone(*words: str | Path) -> subprocess.CompletedProcess[str]:
+def onethrone(*argv: str | Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [*ONETHRONE, *map(str, words)], capture_output=True, text=True, timeout=240, check=False, cwd=ROOT
+        [*ONETHRONE, *map(str, argv)], capture_output=True, text=True, timeout=240, check=False, cwd=ROOT
     )
 
 
@@ -75,11 +75,11 @@ def plan_of(config: Path, **hosts: object) -> Plan:
 
 
 def cluster_of(plan: Plan) -> Cluster:
-    with open_cluster(plan, Progress(quiet=True)) as found:
-        return found
+    with open_cluster(plan, Progress(quiet=True)) as result:
+        return result
 
 
-def looked_at(plan: Plan) -> Reachability:
+def probed(plan: Plan) -> Reachability:
     """What `cluster` finds, without a look at each host."""
     config, ports = Path(plan.hosts.ssh_config), system_of(plan).profile().ports
     with contextlib.ExitStack() as stack:
@@ -89,13 +89,13 @@ def looked_at(plan: Plan) -> Reachability:
 
 
 def refusal(plan: Plan) -> list[str]:
-    found = looked_at(plan)
-    assert all(problem.remedy for problem in found.problems)
-    return [problem.what for problem in found.problems]
+    result = probed(plan)
+    assert all(problem.remedy for problem in result.problems)
+    return [problem.what for problem in result.problems]
 
 
-def firsts(found: Cluster | Reachability) -> list[str]:
-    return [addresses[0] for addresses in found.addresses.values()]
+def firsts(result: Cluster | Reachability) -> list[str]:
+    return [addresses[0] for addresses in result.addresses.values()]
 
 
 def refused(config: Path, tmp_path: Path, *plan: str) -> list[str]:
@@ -106,16 +106,16 @@ def refused(config: Path, tmp_path: Path, *plan: str) -> list[str]:
     ran = onethrone("run", "--plan", file, "--results", tmp_path / "results")
     assert ran.returncode == 254, ran.stdout + ran.stderr
     assert not list((tmp_path / "results").glob("*/2*"))
-    said = ran.stderr[ran.stderr.index("hosts: ") :].splitlines()
-    problems = [line.removeprefix("hosts: ") for line in said if line.startswith("hosts: ")]
+    lines = ran.stderr[ran.stderr.index("hosts: ") :].splitlines()
+    problems = [line.removeprefix("hosts: ") for line in lines if line.startswith("hosts: ")]
 
     checked = onethrone("hosts", "check", "--plan", file)
     assert checked.returncode == 254, checked.stdout + checked.stderr
     for problem in problems:
-        host, _, what = problem.partition(": ")
+        host, _, message = problem.partition(": ")
         assert f"  unusable  {problem}\n" in checked.stdout or f"{host}: unusable" in checked.stdout
-        assert what in checked.stdout
-    for remedy in (line.strip() for line in said if line.startswith("  ")):
+        assert message in checked.stdout
+    for remedy in (line.strip() for line in lines if line.startswith("  ")):
         assert remedy in checked.stdout or "shows everything" in remedy
     return problems
 
@@ -217,16 +217,16 @@ def test_hosts_are_said_to_reach_each_other_only_where_there_are_two() -> None:
 
 
 def test_an_address_that_every_host_has_is_nobodys_and_one_that_peers_reach_is_found(vagrant: Path) -> None:
-    found = looked_at(plan_of(vagrant))
-    assert firsts(found) == ["10.42.0.1", "10.42.0.2", "10.42.0.3"]
+    result = probed(plan_of(vagrant))
+    assert firsts(result) == ["10.42.0.1", "10.42.0.2", "10.42.0.3"]
     # Packets are told apart by all addresses: by 10.0.2.15 nobody can be.
-    assert not any("10.0.2.15" in addresses for addresses in found.addresses.values())
+    assert not any("10.0.2.15" in addresses for addresses in result.addresses.values())
 
 
 def test_an_address_that_peers_cannot_reach_gives_way_to_one_that_they_can(lab: Lab, vagrant: Path) -> None:
     rules = "nft add table ip t; nft 'add chain ip t in { type filter hook input priority 0; }'; "
     on_host(lab, "n2", rules + "nft add rule ip t in ip daddr 10.42.0.2 tcp dport 2888 reject")
-    assert firsts(looked_at(plan_of(vagrant))) == ["10.42.0.1", "10.99.0.2", "10.42.0.3"]
+    assert firsts(probed(plan_of(vagrant))) == ["10.42.0.1", "10.99.0.2", "10.42.0.3"]
 
 
 @pytest.mark.parametrize("network", ["10.99.0.0/24", "fd00:99::/64"])
@@ -236,8 +236,8 @@ def test_the_plan_names_the_network_in_which_hosts_reach_each_other(vagrant: Pat
 
 
 def test_the_plan_names_an_address_for_each_host(vagrant: Path) -> None:
-    found = cluster_of(plan_of(vagrant, network="10.42.0.0/24", addresses={"n2": "10.99.0.2"}))
-    assert firsts(found) == ["10.42.0.1", "10.99.0.2", "10.42.0.3"]
+    result = cluster_of(plan_of(vagrant, network="10.42.0.0/24", addresses={"n2": "10.99.0.2"}))
+    assert firsts(result) == ["10.42.0.1", "10.99.0.2", "10.42.0.3"]
 
 
 def test_addresses_that_hosts_do_not_have_or_share_are_refused_by_name(vagrant: Path) -> None:
@@ -266,11 +266,11 @@ def test_hosts_that_have_one_address_together_are_refused_by_name(lab: Lab, vagr
 def test_an_address_that_leads_to_another_host_is_no_address(lab: Lab) -> None:
     """As the provisioner of hosts behind NAT may give it: on every machine the address is the machine itself."""
     everywhere(lab, "ip addr add 10.0.2.15/24 dev eth0")
-    made = Hosts(NAMES, lab.ssh_config, {**lab.hosts, "n1": "10.0.2.15"})
+    hosts = Hosts(NAMES, lab.ssh_config, {**lab.hosts, "n1": "10.0.2.15"})
     remotes = {name: Remote(name, lab.ssh_config) for name in NAMES}
-    options = Hosts(NAMES, lab.ssh_config, {**made.addresses, "n2": "10.0.2.15"})
+    options = Hosts(NAMES, lab.ssh_config, {**hosts.addresses, "n2": "10.0.2.15"})
     try:
-        one = reachability.probe(remotes, made, PORTS, dict.fromkeys(NAMES, ""))
+        one = reachability.probe(remotes, hosts, PORTS, dict.fromkeys(NAMES, ""))
         two = reachability.probe(remotes, options, PORTS, dict.fromkeys(NAMES, ""))
     finally:
         for remote in remotes.values():

@@ -69,8 +69,8 @@ def test_a_host_that_is_late_again_and_again_is_starved_once_and_tells_the_longe
 
 def test_a_stall_is_reported_while_it_lasts_and_once() -> None:
     sleeper = Sleeper().sleeps(*for_ms(500))
-    looks = [sleeper.wakes.check((1500 + ms) * MS) for ms in (IN_TIME, LATE, 5000, 6000)]
-    assert [look and look[0] for look in looks] == [None, None, "starved", None]
+    checks = [sleeper.wakes.check((1500 + ms) * MS) for ms in (IN_TIME, LATE, 5000, 6000)]
+    assert [event and event[0] for event in checks] == [None, None, "starved", None]
     sleeper.sleeps(9000, *for_ms(1000))
     ((name, fields),) = sleeper.events
     assert (name, fields["longest_ns"]) == ("recovered", (9000 - IN_TIME) * MS)

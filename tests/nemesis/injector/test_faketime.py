@@ -17,7 +17,7 @@ from onethrone.nemesis.injector.faketime import SECOND, FakeClock, library_start
 
 
 def test_the_librarys_start_is_not_known_before_the_library_has_written_it(tmp_path: Path) -> None:
-    """Its memory is there, and zero, a moment earlier; a clock bent from 1970 on would lead by years."""
+    """Its memory is there, and zero, a moment earlier; a clock skewed from 1970 on would lead by years."""
     file = tmp_path / "faketime_shm_1"
     file.write_bytes(bytes(mmap.PAGESIZE))
     assert library_start(os.getpid()) is None
@@ -29,24 +29,24 @@ def test_the_librarys_start_is_not_known_before_the_library_has_written_it(tmp_p
 
 def test_a_probe_whose_server_is_gone_leaves_no_shared_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The library then makes its own in the probe, which is killed and cannot remove it."""
-    gone = subprocess.Popen(["true"])
-    gone.wait(60)
+    exited = subprocess.Popen(["true"])
+    exited.wait(60)
     probes: list[int] = []
 
     class Popen(subprocess.Popen[bytes]):
-        def __init__(self, *words: Any, **how: Any) -> None:
-            super().__init__(*words, **how)
+        def __init__(self, *args: Any, **how: Any) -> None:
+            super().__init__(*args, **how)
             probes.append(self.pid)
 
     monkeypatch.setattr(faketime.subprocess, "Popen", Popen)  # type: ignore[attr-defined]
 
-    def left() -> list[str]:
+    def leftovers() -> list[str]:
         own = tuple(f"faketime_{kind}_{pid}" for kind in ("shm", "sem") for pid in probes)
         return [name for name in os.listdir("/dev/shm") if own and name.endswith(own)]
 
     seen = False
-    for wait_s in faketime.probe(FakeClock(str(tmp_path / "clock"), "monotonic"), gone.pid, 0.05):
+    for wait_s in faketime.probe(FakeClock(str(tmp_path / "clock"), "monotonic"), exited.pid, 0.05):
         time.sleep(wait_s)
-        seen = seen or bool(left())
+        seen = seen or bool(leftovers())
     assert seen, "the library made none, so this shows nothing"
-    assert left() == []
+    assert leftovers() == []

@@ -16,18 +16,18 @@ from onethrone.nemesis.injector.state_files import StateFileWatcher
 class Watched:
     """The disk of one server, with a file `vote` in each of its folders."""
 
-    def __init__(self, place: Path) -> None:
-        self.place = place
+    def __init__(self, root: Path) -> None:
+        self.root = root
         self.seen: list[str] = []
         self.disks = StateFileWatcher()
-        self.disks.watch("server", [f"{glob.escape(str(place))}/*/vote"], self._report)
+        self.disks.watch("server", [f"{glob.escape(str(root))}/*/vote"], self._report)
 
     def _report(self, paths: list[str]) -> None:
         self.seen += [f"{Path(path).parent.name}: {Path(path).read_text()}" for path in paths]
 
     def write(self, folder: str, vote: str) -> None:
-        (self.place / folder).mkdir(exist_ok=True)
-        (self.place / folder / "vote").write_text(vote)
+        (self.root / folder).mkdir(exist_ok=True)
+        (self.root / folder / "vote").write_text(vote)
 
 
 @pytest.fixture
@@ -41,9 +41,9 @@ def test_a_file_is_reported_when_it_is_found_and_each_time_that_it_was_written_o
     watched.disks.scan()
     watched.write("a", "two")
     watched.disks.changed()
-    new = watched.place / "a" / "new"
+    new = watched.root / "a" / "new"
     new.write_text("three")
-    new.rename(watched.place / "a" / "vote")
+    new.rename(watched.root / "a" / "vote")
     watched.disks.changed()
     watched.disks.changed()
     assert watched.seen == ["a: one", "a: two", "a: three"]
@@ -52,7 +52,7 @@ def test_a_file_is_reported_when_it_is_found_and_each_time_that_it_was_written_o
 def test_a_folder_that_was_removed_and_made_again_is_watched_again(watched: Watched) -> None:
     watched.write("a", "one")
     watched.disks.scan()
-    shutil.rmtree(watched.place / "a")
+    shutil.rmtree(watched.root / "a")
     watched.disks.changed()
     watched.write("a", "two")
     watched.disks.scan()

@@ -1,0 +1,61 @@
+"""Labs work with Pythons that lack newer system calls, and labs of 0.2 can still be found and removed."""
+
+import json
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from onethrone.harness.hosts.provision import lab, registry, supervisor
+from tests.support.labs import DEADLINE_S, ssh
+from tests.support.paths import ROOT
+
+OPTIONAL_CALLS = {
+    "os": ("pidfd_open", "P_PIDFD", "memfd_create", "unshare", "setns", "eventfd", "copy_file_range", "getrandom"),
+    "signal": ("pidfd_send_signal",),
+}
+"""What CPython leaves out if it is built against old headers, as for conda-forge and uv, or is older than 3.12."""
+
+
+def test_the_product_uses_no_call_that_a_build_of_python_may_lack() -> None:
+    names = [rf"{module}\.{name}\b" for module, names in OPTIONAL_CALLS.items() for name in names]
+    pattern = re.compile(rf"(?<![\w`])(?:{'|'.join(names)})")
+    sources = [path for folder in ("harness", "nemesis", "node", "checker") for path in (ROOT / folder).rglob("*.py")]
+    assert [(path.name, match[0]) for path in sources for match in pattern.finditer(path.read_text())] == []
+
+
+@pytest.mark.lab
+def test_a_lab_comes_up_on_a_python_that_lacks_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    program = f"""
+import runpy, sys
+for module, names in {OPTIONAL_CALLS}.items():
+    for name in names:
+        vars(__import__(module)).pop(name, None)
+runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)
+"""
+    monkeypatch.setattr(lab, "_SUPERVISOR", (sys.executable, "-P", "-s", "-S", "-c", program, supervisor.__name__))
+    with lab.Lab.up(1, tmp_path / "lab") as hosts:
+        assert ssh(hosts, "n1", "hostname") == "n1"
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.lab
+def test_a_lab_of_0_2_is_listed_and_removed(tmp_path: Path) -> None:
+    """Its supervisor has another module in its command line, and another key in `lab.json`."""
+    directory, provisioner = tmp_path / "lab", registry.provisioner("lab")
+    directory.mkdir()
+    arguments = ["-m", "harness.hosts.provision.warden", "serve", str(directory), "1", "10.42.0", "0", "lab", ""]
+    program = "print(flush=True); input()"
+    with subprocess.Popen(
+        [sys.executable, "-c", program, *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        marker = {"warden": process.pid, "ephemeral": False, "creator": 0, "hosts": {"n1": process.pid}}
+        (directory / "lab.json").write_text(json.dumps(marker))
+        assert directory in [entry.directory for entry in provisioner.list()]
+        assert provisioner.down(directory)
+        assert process.wait(DEADLINE_S) < 0
+    assert not directory.exists()
