@@ -214,7 +214,7 @@ def _check(schedule: Schedule, where: str) -> None:
         if ends > getattr(schedule, limit) + 1e-6:
             field = "at_s" if fault.for_s is None else "for_s"
             raise ScheduleError(
-                f"{where}: fault {fault.id}: {field}: it goes on to {ends:g} s, but has to be over by {limit}, "
+                f"{where}: fault {fault.id}: {field}: it lasts until {ends:g} s, but has to be over by {limit}, "
                 f"{getattr(schedule, limit):g} s"
             )
 

@@ -1,12 +1,12 @@
 """The clocks of a host mapped to ours, with error bounds that hold whatever the network, the clocks and the host do.
 
-The model.  We know two kinds of fact about a host's monotonic clock:
+The model.  We know two kinds of bound on a host's monotonic clock:
 
 *   A request that we sent at `sent` (our clock) arrived at `arrived` (the host's).  So `arrived` was not before `sent`.
 *   A message stamped at `stamped` (the host's) was received at `received` (ours).  So it was not stamped later.
 
-Between two instants of the host, our clock goes on by at least the same time less DRIFT.  It may go on by more: a
-virtual machine that stalls, or is suspended, loses time, and nobody tells us.  So an instant of the host has its
+Between two instants of the host, our clock advances by at least the same time less DRIFT.  It may advance more: a
+virtual machine that stalls, or is suspended, loses time, without notice.  So an instant of the host has its
 earliest time from the requests that arrived *before* it, and its latest time from the messages that were stamped
 *after* it.  A host that stalled between the two makes the bound as wide as it stalled, and never wrong.
 
@@ -17,8 +17,8 @@ The rules:
 
 1.  The true time lies within the bound.  Where nothing bounds it (it is before the first exchange, or after the stamp
     of the message that it came with), `TimeUnknown` is raised: there is no guess.
-2.  Facts that contradict each other mean that our own clock stalled, or that a clock runs wrong by more than DRIFT.
-    All facts so far are dropped then.  So they are when the host's clock leaps, ahead or back, as it may in a move to
+2.  Bounds that contradict each other mean that our own clock stalled, or that a clock runs wrong by more than DRIFT.
+    All bounds so far are dropped then.  So they are when the host's clock leaps, ahead or back, as it may in a move to
     another machine.
 3.  A time of the wall clock that fits two instants, since the clock was set back, is mapped to both and what is
     between.  (A clock that is set and set back between two messages is not seen.)
@@ -41,7 +41,7 @@ from onethrone.harness import HarnessError
 DRIFT = 500e-6
 """How far two clocks may run apart, as a fraction: the kernel steers CLOCK_MONOTONIC by at most this much."""
 BOUNDS_MAX = 4096
-"""Maximum number of facts of each kind; above it every second one goes, which makes old bounds wider."""
+"""Maximum number of bounds of each kind; above it every second one goes, which makes old bounds wider."""
 EXCHANGES_MAX = 8
 """Exchanges that tell where the clock is *now*: those of the last four seconds, at two heartbeats a second."""
 SET_NS = 1_000_000
@@ -49,7 +49,7 @@ SET_NS = 1_000_000
 SEGMENTS_MAX = 1000
 """Maximum number of segments of the wall clock; the oldest go first."""
 
-# Whole numbers: our clock goes on by at least _SLOW / _UNIT of a nanosecond for each nanosecond of the host's.
+# Whole numbers: our clock advances by at least _SLOW / _UNIT of a nanosecond for each nanosecond of the host's.
 _UNIT = round(1 / DRIFT)
 _SLOW = _UNIT - 1
 _ROUNDING = 2 * _UNIT
@@ -107,7 +107,7 @@ class HostClock:
         self._lock = threading.RLock()
         self.first: int | None = None
         """The host's time at which our first request arrived; None: it did not yet."""
-        # Both rise in stamps and in values: a fact that another one makes superfluous is not kept.
+        # Both rise in stamps and in values: a bound that another one makes superfluous is not kept.
         self._earliest: list[_Bound] = []
         self._latest: list[_Bound] = []
         self._exchanges: deque[_Exchange] = deque(maxlen=EXCHANGES_MAX)

@@ -89,7 +89,7 @@ class Injectors(Mapping[str, Injector]):
     def start(self, deadline_s: float = 60.0) -> None:
         """Start the injectors on all hosts.  Raises the first HostError."""
         archive = build("onethrone.nemesis.injector", compiled=True)
-        self._heartbeat.start()  # now: the first host that is ready may be so long before the last one
+        self._heartbeat.start()  # now: the first host that is ready may be a lease ahead of the last one
         signals.thread_map(lambda injector: injector.start(archive, deadline_s), self._injectors.values())
 
     def restart(self, host: str, streams: Mapping[str, tuple[int, int]]) -> None:

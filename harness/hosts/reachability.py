@@ -12,7 +12,7 @@ The candidates of a host are, where there is more than one rule, those of the fi
 3.  the address that its provisioner gives it;
 4.  its own addresses, first the one that OpenSSH connects to (`HostName`).  An address that two hosts have is nobody's.
 
-    found = look(remotes, hosts, ports, network="10.99.0.0/24")
+    result = probe(remotes, hosts, ports, network="10.99.0.0/24")
     result.addresses["n1"]        # ("10.99.0.1", "192.168.7.31")
     result.problems               # ("n1 cannot reach n3 at 10.99.0.3 port 3888: no route to host",)
 

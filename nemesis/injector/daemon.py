@@ -7,7 +7,7 @@ an *operation*, a generator that yields how many seconds it wants to wait and re
 The rules:
 
 1.  A request's answer is kept (the last 4,096), so that the same id, sent again after a reconnect, is answered from the
-    record.  An operation goes on when the connection is lost; its answer is there when the controller is back.
+    record.  An operation continues when the connection is lost; its answer is there when the controller is back.
 2.  There is one connection; a new one replaces the old one.  Its streams have to be asked for again, from the offsets
     that the controller has.  Events are numbered and kept (the last 4,096) for the same reason.
 3.  What cannot be sent is not collected: above a bound no stream is read, and above a larger one the connection is cut.

@@ -1,7 +1,7 @@
 """The host's faults of the network, as one nftables table of our own.
 
 The model.  What is in force is a mapping from fault to links: for each address that packets come from, what happens to
-them (drop, a share lost, only so many bytes a second let through); or the host is isolated as if it were dead.  The
+them (drop, a share lost, a limited rate let through); or the host is isolated as if it were dead.  The
 whole table is rendered from the mapping and replaced in one transaction, so that no change of one fault disturbs
 another and there is no instant without rules.
 
@@ -199,7 +199,7 @@ class NetFault(NamedTuple):
 
     links: dict[str, Link]
     isolate: bool = False
-    cut: bool = True  # False in the half of a flap in which the links are whole
+    cut: bool = True  # False in the half of a flap in which the links work
 
 
 class Rules:

@@ -163,7 +163,7 @@ class Operations:
             raise Indeterminate("%s; and undoing it failed: %s" % (refusal, error)) from None
 
     def _disarm(self, request: dict[str, Any]) -> Operation:
-        """A fault that has begun goes on."""
+        """A fault that has already started stays in force."""
         yield from ()
         return {"disarmed": self.host.triggers.disarm(request["fault"], "it was disarmed")}
 

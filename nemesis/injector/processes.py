@@ -75,7 +75,7 @@ class ServerProcess:
                 yield 0.002
                 start = faketime.library_start(proc.pid)
             if start is None and linux.alive(proc):
-                raise Refused("libfaketime is not at work in process %d, so its clock cannot be skewed" % proc.pid)
+                raise Refused("libfaketime is not loaded in process %d, so its clock cannot be skewed" % proc.pid)
             self.clock.started(start)
         if self.paused:
             yield from self._stop_threads(proc)

@@ -1,7 +1,7 @@
 """Packets that leave this host late: a queue of the kernel's per fault and address.
 
 The model.  A device that a fault needs gets a root queue of ours, an htb whose default is to hold nothing up.  Under it
-hangs one class per fault and address, with the discipline that does the work: tbf (so many bytes a second, the rest
+hangs one class per fault and address, with the discipline that does the work: tbf (a limited rate, the rest
 waits) or netem (delayed, reordered, damaged).  Which packets go into a class is decided by a rule in our nftables
 table (`meta priority set`), so that nothing else that the host sends is slowed down, the control path least of all.
 

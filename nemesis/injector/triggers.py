@@ -32,7 +32,7 @@ LINES_MAX, TEXTS_MAX, TEXT_MAX_CHARS = 8, 8, 500
 BOUNDS = {"nth": (1, 1000), "after_ms": (0, 10000), "within_s": (0, 60)}
 
 Later = Callable[[float, Callable[[], None]], None]
-"""Calls a function after so many seconds."""
+"""Takes a delay in seconds and a function, and calls the function after the delay."""
 
 
 class Trigger:

@@ -182,8 +182,8 @@ def document(**changes: Any) -> tuple[dict[str, Any], dict[str, Any]]:
         ({"at_s": "soon"}, "s.json: faults[0] (f1): Expected `float`, got `str` - at `$.at_s`"),
         ({"targets": "boss"}, "s.json: faults[0] (f1): targets: there is no target 'boss'"),
         ({"until_s": 9}, "s.json: faults[0] (f1): Object contains unknown field `until_s`"),
-        ({"for_s": 33.0}, "s.json: fault f1: for_s: it goes on to 38 s, but has to be over by majority_at_s, 36 s"),
-        ({"at_s": 50.0, "for_s": None}, "s.json: fault f1: at_s: it goes on to 50 s"),
+        ({"for_s": 33.0}, "s.json: fault f1: for_s: it lasts until 38 s, but has to be over by majority_at_s, 36 s"),
+        ({"at_s": 50.0, "for_s": None}, "s.json: fault f1: at_s: it lasts until 50 s"),
     ],
 )
 def test_a_wrong_fault_is_named_with_file_place_and_field(change: dict[str, Any], says: str) -> None:

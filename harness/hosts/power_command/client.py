@@ -88,7 +88,7 @@ class PowerController:
     def close(self) -> list[str]:
         """What is left is undone by the watchdog, which is waited for.  Returns what it could not undo, in sentences.
 
-        A watchdog that takes longer goes on trying.
+        A watchdog that takes longer keeps trying.
         """
         self._stopping.set()
         with self._lock:

@@ -51,7 +51,7 @@ Host {name}
 
 LOGIN = "login-to-{pid}"
 """The name of the shell that waits for a login to the host with this process.  nsenter must not wait itself: it stops
-when its child is stopped, and never goes on."""
+when its child is stopped, and never resumes."""
 _WAITING = f"""/bin/sh -c '"$@"; exit' {LOGIN}"""
 
 _PROXY_ARGUMENTS = {

@@ -91,7 +91,7 @@ def ip(lines: Sequence[str], inside: int = 0) -> None:
 
 
 def detach(target: str) -> None:
-    """Take away what is mounted there, and below; whoever has a file open there keeps it."""
+    """Unmount what is mounted there, and below; whoever has a file open there keeps it."""
     _LIBC.umount2(os.fsencode(target), MNT_DETACH)
 
 

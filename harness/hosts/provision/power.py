@@ -65,7 +65,7 @@ def control_vm(monitor: Monitor, verb: str) -> str:
 def control_processes(init_pid: int, stopped_file: Path, verb: str) -> str:
     """Applies the verb to all processes of the host whose process 1 is `init_pid`.  Returns its status.
 
-    Those that were stopped before, as a fault stops a server, stay stopped when the others go on.
+    Those that were stopped before, as a fault stops a server, stay stopped when the others resume.
     """
     stopped = json.loads(stopped_file.read_text()) if stopped_file.exists() else []
     if verb == "freeze" and not stopped:

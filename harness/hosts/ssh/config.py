@@ -275,11 +275,11 @@ def split_files(text: str) -> list[Path]:
     words = text.split(" ") if text else []
     paths: list[Path] = []
     while words:
-        whole = next((n for n in range(len(words), 0, -1) if os.path.isfile(" ".join(words[:n]))), 0)
-        if not whole:
-            whole = next((n for n in range(1, len(words)) if words[n].startswith(("/", "~"))), len(words))
-        paths.append(Path(" ".join(words[:whole])))
-        del words[:whole]
+        length = next((n for n in range(len(words), 0, -1) if os.path.isfile(" ".join(words[:n]))), 0)
+        if not length:
+            length = next((n for n in range(1, len(words)) if words[n].startswith(("/", "~"))), len(words))
+        paths.append(Path(" ".join(words[:length])))
+        del words[:length]
     return paths
 
 

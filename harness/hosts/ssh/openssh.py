@@ -122,7 +122,7 @@ class Master:
 
 
 def connect(name: str, ssh_config: Path | None, deadline: Deadline, *, accept_new: bool = False) -> SshConnection:
-    """Let `ssh` connect and log in.  HostError, ConnectionLost or DeadlinePassed say what went wrong, in its words.
+    """Let `ssh` connect and log in.  HostError, ConnectionLost or DeadlinePassed quote its error.
 
     `accept_new` overrides StrictHostKeyChecking: an unknown key is saved, a changed one refused.  UsageError when
     OpenSSH does not accept the config.
