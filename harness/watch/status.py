@@ -1,324 +1,251 @@
-"""A run as its history shows it so far: who leads, who is down, which faults are in force, what happened last.
+"""The status of a run while it goes on: who leads, who is down, which faults are in force, and what happened last.
 
-The model.  `RunStatus` is fed the ops of a history in the file's order, as they are learned, and remembers what the last op
-of each server, fault and client said.  It is for people who look on: it concludes nothing.  The rules:
+`RunStatus` is fed the ops of a history as they arrive.  It adds counts and a log of events to the run's timeline
+(`harness.common.timeline`), and judges nothing.  The rules:
 
-1.  The first op names the servers.  A value that is not what its `f` promises changes nothing; a watcher does not fail.
-2.  A server is up from its `started` (or its first report) to its `stopped`, or to a verified fault that has it down.
-3.  A fault is in force from its `invoke` until its end is verified, or the run's; what did not happen (`fail`) is none.
-4.  It leads whose last report says that it leads an established epoch; of several, the one of the highest epoch.
-5.  What is older than `WINDOW_NS` is forgotten, but for counts: a night costs no more memory than a minute.
-6.  Where a run has many groups, the scene shows the first one that a server reports on.
+1.  The first op names the servers.  A malformed op changes nothing: a live view does not fail.
+2.  The leader is the server whose last report says that it is established; of several, the one with the highest epoch.
+3.  Whatever is older than `WINDOW_NS` is forgotten, except for counts: a night takes no more memory than a minute.
+4.  In a run with many groups, the status is that of the first group that a server reports on.
 
 Example:
 
-    scene = Scene()
+    status = RunStatus()
     for op in read("results/current"):
-        scene.feed(op)
-    scene.leader        ->  "n3"
+        status.feed(op)
+    status.leader        ->  "n3"
 """
 
 from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Iterator
-from dataclasses import dataclass, field
-from typing import Any
+from itertools import groupby
+from typing import NamedTuple
 
 from onethrone.checker.history import Op
-from onethrone.checker.schema import PHASES_OF_0_1
+from onethrone.harness.common.timeline import (
+    Event,
+    FaultStep,
+    InjectedFault,
+    LeadershipEnd,
+    LeadershipStart,
+    PhaseStart,
+    Timeline,
+    Transition,
+)
 
 WINDOW_NS = 90 * 1_000_000_000
-"""How far back the strips of servers and faults reach."""
+"""How far back the status remembers states and faults."""
 
-EVENTS_MAX = 200
-STRETCHES_MAX = 2000
-"""Of one server; a server that flutters a hundred times a second loses the far end of its strip, nothing else."""
+LOG_ENTRIES_MAX = 200
+TEXT_MAX = 500
+"""Maximum length of an entry of the log."""
 
 PHASES = {
-    "calm": "calm: nothing goes wrong yet",
+    "calm": "warm-up: no faults yet",
     "storm": "storm: faults overlap",
-    "majority": "act one: some stay broken, the majority must converge",
-    "everyone": "act two: everything is healed, everybody must converge",
+    "majority": "majority recovery: some servers stay faulty, the rest must converge",
+    "everyone": "full recovery: all faults are healed, all servers must converge",
     "end": "the schedule is over",
 }
 
 
-@dataclass(frozen=True)
-class Event:
-    """An event that a reader wants to know of; `kind` is "leader", "fault", "server", "phase" or "run"."""
+class LogEntry(NamedTuple):
+    """An event in words.  `kind` is "leader", "fault", "server", "phase" or "run"."""
 
-    index: int
     time: int
     kind: str
     text: str
 
 
-@dataclass
-class SceneStretch:
-    """A server was `kind` from `since` on: "leading", "elected", "following", "observing", "looking" or "down"."""
-
-    since: int
-    kind: str
-    epoch: int | None
-
-
-@dataclass
-class SceneServer:
-    """What is known of one server now."""
+class ServerStatus(NamedTuple):
+    """A server as it is now."""
 
     host: str
     sid: int
     observer: bool
-    system: str = ""
-    """Where the servers are of several systems."""
-    up: bool | None = None
-    """None: it has said nothing yet."""
+    system: str
+    """Empty unless the servers run several systems."""
+    kind: str = ""
+    """See `state_kind`; empty before its first report."""
     role: str = ""
     phase: str = ""
     epoch: int | None = None
     leader: int | None = None
-    """The sid of whom it follows; its own when it leads."""
-    established: bool = False
-    reason: str = ""
-    strip: deque[SceneStretch] = field(default_factory=lambda: deque(maxlen=STRETCHES_MAX))
-
-    @property
-    def kind(self) -> str:
-        """As a stretch calls it; "" before it has said anything."""
-        if not self.up:
-            return "" if self.up is None else "down"
-        if self.role == "LEADING":
-            return "leading" if self.established else "elected"
-        return self.role.lower()
 
 
-@dataclass
-class FaultSeen:
-    """A fault, from the moment that it is asked for; `state` is "asked", "in force", "ending" or "over"."""
+class FaultStatus(NamedTuple):
+    """A fault as it is now.  `state` is "requested", "in force", "ending" or "over"."""
 
     id: str
     kind: str
-    hosts: tuple[str, ...]
-    """Its targets, or where it has none, everybody whom it touches."""
+    hosts: list[str]
     since: int
-    state: str = "asked"
-    until: int | None = None
-    in_doubt: bool = False
-    """Nobody knows whether it is in force (or whether it is over)."""
+    until: int | None
+    state: str
+    in_doubt: bool
+
+    @classmethod
+    def of(cls, fault: InjectedFault) -> FaultStatus:
+        steps = (("over", fault.until), ("ending", fault.stop_requested), ("in force", fault.started))
+        state = next((name for name, time in steps if time is not None), "requested")
+        kind = f"{fault.kind} {fault.shape}".rstrip()
+        return cls(fault.id, kind, fault.targets, fault.since, fault.until, state, fault.in_doubt)
+
+
+class Interval(NamedTuple):
+    """A time in which a server stayed in one kind of state and in one epoch."""
+
+    since: int
+    until: int
+    kind: str
+    epoch: int | None
+
+
+def state_kind(state: Transition) -> str:
+    """One of "leading", "elected", "following", "observing", "looking" and "down"; empty while the server starts."""
+    if state.role == "LEADING":
+        return "leading" if state.established else "elected"
+    return "" if state.role == "starting" else state.role.lower()
 
 
 class RunStatus:
-    """Feed it ops; read its fields.  Not safe to feed and read from two threads at once."""
+    """Feed it ops, and read its fields.  It is not safe to do both from two threads at once."""
 
     def __init__(self) -> None:
-        self.name = ""
-        self.system = ""
-        self.seed = ""
-        self.bug = ""
-        self.group = ""
-        self.servers: dict[str, SceneServer] = {}
-        self.faults: dict[str, FaultSeen] = {}
-        """Those in force, and those that were within the window."""
+        self.timeline = Timeline(window_ns=WINDOW_NS)
+        self.name = self.system = self.seed = self.bug = ""
         self.verified = 0
         self.kinds: set[str] = set()
+        """The number of verified faults, and their kinds."""
         self.clients: dict[str, Counter[str]] = {}
-        """By operation: how often "invoke", "ok", "fail" and "info" were seen."""
+        """For each operation, the number of its ops of each type."""
         self.epochs: set[int] = set()
-        self.events: deque[Event] = deque(maxlen=EVENTS_MAX)
-        self.phase = ""
-        self.began: int | None = None
-        """Run time, in ns, of the first phase: the schedule's beginning."""
+        self.events: deque[LogEntry] = deque(maxlen=LOG_ENTRIES_MAX)
         self.duration_s: float | None = None
-        """How long the schedule lasts, from the first phase on; whoever knows it says so here.  0 is not known."""
-        self.now = 0
-        """The latest time, in ns, that an op has."""
-        self.ops = 0
-        self.ended = False
-        self.end_reason = ""
-        """Why it ended before its time."""
-        self._sids: dict[int, str] = {}
+        """The length of the schedule, to be set by whoever knows it; 0 if it cannot be read."""
 
-    # ---- reading it ----------------------------------------------------------------------------------------------
+    @property
+    def now(self) -> int:
+        """The latest time of any op, in nanoseconds."""
+        return self.timeline.now
+
+    @property
+    def group(self) -> str:
+        return self.timeline.group or ""
+
+    @property
+    def phase(self) -> str:
+        return self.timeline.phases[-1].phase if self.timeline.phases else ""
+
+    @property
+    def ended(self) -> bool:
+        return self.timeline.end is not None
+
+    @property
+    def end_reason(self) -> str:
+        """Why the run ended early; empty if it did not."""
+        return (self.timeline.end.reason or "")[:TEXT_MAX] if self.timeline.end else ""
+
+    @property
+    def servers(self) -> dict[str, ServerStatus]:
+        servers = {}
+        for host, entry in self.timeline.run.ensemble.items() if self.timeline.run else ():
+            server = ServerStatus(host, entry.sid, entry.role == "observer", entry.system)
+            if (state := self.timeline.state_at(host, self.now)) is not None:
+                server = server._replace(
+                    kind=state_kind(state),
+                    role=state.role,
+                    phase=state.phase or "",
+                    epoch=state.epoch,
+                    leader=state.leader,
+                )
+            servers[host] = server
+        return servers
 
     @property
     def leader(self) -> str | None:
-        leading = [(server.epoch or 0, host) for host, server in self.servers.items() if server.kind == "leading"]
-        return max(leading)[1] if leading else None
+        leaderships = self.timeline.leaderships_of(self.timeline.group)
+        leaders = [(leadership.epoch, leadership.host) for leadership in leaderships if leadership.until is None]
+        return max(leaders)[1] if leaders else None
 
     @property
-    def in_force(self) -> list[FaultSeen]:
-        """Those that are, or may be; none after the end, when hosts have been left as they were found."""
-        if self.ended:
-            return []
-        return [fault for fault in self.faults.values() if fault.state != "over"]
+    def faults(self) -> dict[str, FaultStatus]:
+        """The faults of the window, except for those that still wait for their trigger."""
+        return {name: FaultStatus.of(fault) for name, fault in self.timeline.faults.items() if fault.outcome != "armed"}
 
-    def left_s(self, now: int) -> float | None:
-        """Seconds from `now` (run time, in ns) to the schedule's end; None when that is not known."""
-        if not self.duration_s or self.began is None or self.ended:
-            return None
-        return max(0.0, self.duration_s - (now - self.began) / 1e9)
+    @property
+    def in_force(self) -> list[FaultStatus]:
+        """The faults that may be in force.  After the end of the run, all hosts are healed."""
+        return [] if self.ended else [fault for fault in self.faults.values() if fault.until is None]
 
-    def hits(self, host: str) -> list[FaultSeen]:
-        """The faults in force that hit this host."""
+    def hits(self, host: str) -> list[FaultStatus]:
+        """The faults in force that are aimed at this host."""
         return [fault for fault in self.in_force if host in fault.hosts]
 
+    def remaining_s(self, now: int) -> float | None:
+        """Seconds from `now`, in nanoseconds of the run, to the end of the schedule; None if that is not known."""
+        if not self.duration_s or not self.timeline.phases or self.ended:
+            return None
+        return max(0.0, self.duration_s - (now - self.timeline.phases[0].time) / 1e9)
+
     def name_of(self, sid: int | None) -> str:
-        """The host of that sid, or how to call a server that is nobody's."""
-        return "" if sid is None else self._sids.get(sid, f"server {sid}")
+        """The host of this sid, or `server SID` if there is none."""
+        return "" if sid is None or self.timeline.run is None else self.timeline.run.host(sid)
 
-    def stretches(self, host: str, since: int, until: int) -> Iterator[tuple[int, int, SceneStretch]]:
-        """What the server was, from when to when, within that part of the run."""
-        strip = self.servers[host].strip
-        for n, stretch in enumerate(strip):
-            begins = max(stretch.since, since)
-            ends = min(strip[n + 1].since if n + 1 < len(strip) else until, until)
-            if begins < ends:
-                yield begins, ends, stretch
-
-    # ---- feeding it ----------------------------------------------------------------------------------------------
+    def intervals(self, host: str, since: int, until: int) -> Iterator[Interval]:
+        """The states of a server within this part of the run."""
+        transitions = self.timeline.transitions[host]
+        starts = [next(same) for _, same in groupby(transitions, lambda state: (state_kind(state), state.epoch))]
+        for state, end in zip(starts, [*(state.time for state in starts[1:]), until], strict=False):
+            if max(state.time, since) < min(end, until):
+                yield Interval(max(state.time, since), min(end, until), state_kind(state), state.epoch)
 
     def feed(self, op: Op) -> None:
-        self.ops += 1
-        self.now = max(self.now, op.time)
-        value = op.value if isinstance(op.value, dict) else {}
         if isinstance(op.process, int):
             self.clients.setdefault(op.f, Counter())[op.type] += 1
-        elif op.process == "controller":
-            self._controller(op, value)
-        elif op.process == "nemesis":
-            self._nemesis(op, value)
-        elif op.process in self.servers:
-            self._server(self.servers[op.process], op, value)
-
-    def _controller(self, op: Op, value: dict[str, Any]) -> None:
-        if op.f == "run" and not self.servers:
-            self.name, self.system, self.seed, self.bug = (
-                _text(value.get(k)) for k in ("name", "system", "seed", "bug")
-            )
-            ensemble = value.get("ensemble")
-            for host, about in ensemble.items() if isinstance(ensemble, dict) else ():
-                sid = _whole(about.get("sid")) if isinstance(about, dict) else None
-                if sid is not None:
-                    self.servers[host] = SceneServer(
-                        host, sid, about.get("role") == "observer", _text(about.get("system"))
-                    )
-                    self._sids[sid] = host
-        elif op.f == "phase":
-            self.phase = _text(value.get("phase"))
-            self.phase = PHASES_OF_0_1.get(self.phase, self.phase)
-            if self.began is None:
-                self.began = op.time
-            self._say(op, "phase", PHASES.get(self.phase, self.phase))
-        elif op.f == "end":
-            self.ended, self.end_reason = True, _text(value.get("reason"))
-            self._say(op, "run", f"the run ended before its time: {self.end_reason}" if self.end_reason else "the end")
-
-    def _nemesis(self, op: Op, value: dict[str, Any]) -> None:
-        name, step = _text(value.get("fault")), value.get("step")
-        if not name:
-            return
-        fault = self.faults.get(name)
-        if step == "start" and op.type == "invoke":
-            self._forget(op.time)
-            kind = f"{op.f} {_text(value.get('shape'))}".rstrip()
-            hosts = _texts(value.get("targets")) or _texts(value.get("hosts"))
-            self.faults[name] = FaultSeen(name, kind, hosts, op.time)
-        elif fault is None:
-            return
-        elif step == "stop":
-            self._stop(fault, op)
-        elif op.type == "ok":
-            if fault.state == "asked":
-                fault.state, fault.in_doubt = "in force", False
-                self.verified += 1
-                self.kinds.add(op.f)
-                self._say(op, "fault", f"{name} {fault.kind} of {', '.join(fault.hosts)}")
-            self._down(value, op.time)
-        elif op.type == "fail" and step == "start":
-            fault.state, fault.until = "over", op.time
-            self._say(op, "fault", f"{name} {fault.kind} did not happen: {op.error or 'no reason given'}")
-        elif op.type == "info":
-            fault.in_doubt = True
-            self._say(op, "fault", f"{name} {fault.kind} is in doubt: {op.error or 'no reason given'}")
-
-    def _stop(self, fault: FaultSeen, op: Op) -> None:
-        if op.type == "invoke":
-            fault.state = "ending"
-        elif op.type == "ok":
-            fault.state, fault.until, fault.in_doubt = "over", op.time, False
-            self._say(op, "fault", f"{fault.id} {fault.kind} is over")
-        elif op.type == "info":
-            fault.in_doubt = True
-            self._say(op, "fault", f"{fault.id} {fault.kind} is not surely over: {op.error or 'no reason given'}")
-
-    def _down(self, value: dict[str, Any], time: int) -> None:
-        effects = value.get("effects")
-        for effect in effects if isinstance(effects, list) else ():
-            for host in _texts(effect.get("down")) if isinstance(effect, dict) else ():
-                if host in self.servers and self.servers[host].up:
-                    self._set_up(self.servers[host], False, time)
-
-    def _server(self, server: SceneServer, op: Op, value: dict[str, Any]) -> None:
-        if op.f == "started":
-            self._set_up(server, True, op.time)
-        elif op.f == "stopped":
-            if server.up is not False:
-                self._say(op, "server", f"{server.host} is down")
-            self._set_up(server, False, op.time)
-        elif op.f == "state":
-            group = _text(value.get("group"))
-            self.group = self.group or group
-            if group == self.group:
-                self._state(server, op, value)
+        had_run = self.timeline.run is not None
+        for event in self.timeline.feed(op):
+            self._record(op, event)
+        if not had_run and (run := self.timeline.run) is not None:
+            self.name, self.system, self.seed = run.name, run.system, "" if run.seed is None else str(run.seed)
+            self.bug = str(op.value.get("bug") or "")
         elif op.f == "healed":
-            self._say(op, "server", f"{server.host} undid its faults by itself")
+            self._log(op, "server", f"{op.process} undid its faults by itself")
+        elif op.f == "end" and self.ended:
+            self._log(op, "run", f"the run ended early: {self.end_reason}" if self.end_reason else "the run ended")
 
-    def _set_up(self, server: SceneServer, up: bool, time: int) -> None:
-        server.up = up
-        server.role = server.phase = server.reason = ""
-        server.epoch = server.leader = None
-        server.established = False
-        self._stretch(server, time)
+    def _record(self, op: Op, event: Event) -> None:
+        match event:
+            case PhaseStart(phase):
+                self._log(op, "phase", PHASES[phase])
+            case Transition(host=host, role="down"):
+                self._log(op, "server", f"{host} is down")
+            case LeadershipStart(leadership) if leadership.group == self.timeline.group:
+                self.epochs.add(leadership.epoch)
+                self._log(op, "leader", f"{leadership.host} leads epoch {leadership.epoch}")
+            case LeadershipEnd(leadership, state) if leadership.group == self.timeline.group:
+                if state.is_report and not state.established:
+                    self._log(op, "leader", f"{leadership.host} stops leading: {state.reason or state.role}")
+            case FaultStep():
+                self._record_fault(op, event)
 
-    def _state(self, server: SceneServer, op: Op, value: dict[str, Any]) -> None:
-        before = (server.kind, server.epoch)
-        server.up = True
-        server.role, server.phase, server.reason = (_text(value.get(k)) for k in ("role", "phase", "reason"))
-        server.epoch, server.leader = _whole(value.get("epoch")), _whole(value.get("leader"))
-        server.established = value.get("established") is True
-        if server.kind == "leading" and before != ("leading", server.epoch):
-            if server.epoch is not None:
-                self.epochs.add(server.epoch)
-            self._say(op, "leader", f"{server.host} leads epoch {server.epoch}")
-        elif before[0] == "leading" and server.kind != "leading":
-            self._say(op, "leader", f"{server.host} leads no more: {server.reason or server.role}")
-        self._stretch(server, op.time)
+    def _record_fault(self, op: Op, event: FaultStep) -> None:
+        fault, error = FaultStatus.of(event.fault), op.error or "no reason given"
+        if (event.step, event.type, event.fault.outcome) == ("start", "ok", "verified"):
+            self.verified += 1
+            self.kinds.add(event.fault.kind)
+        texts = {
+            ("start", "ok"): f"of {', '.join(fault.hosts)}",
+            ("start", "fail"): f"did not happen: {error}",
+            ("start", "info"): f"is in doubt: {error}",
+            ("change", "info"): f"is in doubt: {error}",
+            ("stop", "ok"): "is over",
+            ("stop", "info"): f"may still be in force: {error}",
+        }
+        if text := texts.get((event.step, event.type)):
+            self._log(op, "fault", f"{fault.id} {fault.kind} {text}")
 
-    def _stretch(self, server: SceneServer, time: int) -> None:
-        strip = server.strip
-        if not strip or (strip[-1].kind, strip[-1].epoch) != (server.kind, server.epoch):
-            strip.append(SceneStretch(time, server.kind, server.epoch))
-        while len(strip) > 1 and strip[1].since < self.now - WINDOW_NS:
-            strip.popleft()
-
-    def _forget(self, now: int) -> None:
-        for name in [
-            n for n, fault in self.faults.items() if fault.until is not None and fault.until < now - WINDOW_NS
-        ]:
-            del self.faults[name]
-
-    def _say(self, op: Op, kind: str, text: str) -> None:
-        self.events.append(Event(op.index, op.time, kind, text))
-
-
-def _text(value: object) -> str:
-    return "" if value is None else str(value)[:500]
-
-
-def _texts(value: object) -> tuple[str, ...]:
-    return tuple(_text(item) for item in value) if isinstance(value, list) else ()
-
-
-def _whole(value: object) -> int | None:
-    return value if isinstance(value, int) and not isinstance(value, bool) else None
+    def _log(self, op: Op, kind: str, text: str) -> None:
+        self.events.append(LogEntry(op.time, kind, text[:TEXT_MAX]))

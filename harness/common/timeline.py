@@ -1,0 +1,486 @@
+"""Who led when: the states of servers, their leaderships and the faults of a run, as its history records them.
+
+The live view, the report, the narrative and the exports all read this one timeline.  It describes and never judges:
+when a group had to have a leader, and for how long it had none, is the checker's business.
+
+    n1      starting | LOOKING | LEADING, established in epoch 1 | down        transitions
+                               |<-------- leadership ----------->|
+    f1 kill                                        requested | started | stop requested | stopped
+
+The rules:
+
+1.  A server is in the state of its last transition.  It is down from its `stopped`, or from the start of a verified
+    fault that takes it down, until it starts or reports again.  It does not go down twice in a row.
+2.  A *leadership* is the time in which one server is the established leader of one epoch.  Leaderships may overlap,
+    because a leader that is cut off takes a while to notice.
+3.  In a run with many groups, a server has a state in each group.  Starting and going down concern all of them.
+4.  Feed the ops in the order of time if you can, or else as they arrive.  The time of a server never goes back.
+5.  An op whose value does not have the checker's type changes nothing.  No op is modified.
+
+    >>> timeline = Timeline()
+    >>> leading = {"role": "LEADING", "epoch": 4, "established": True}
+    >>> [type(event).__name__ for event in timeline.feed(Op(0, 100, "n1", "info", "state", leading))]
+    ['Transition', 'LeadershipStart']
+    >>> _ = timeline.feed(Op(1, 250, "n1", "info", "stopped"))
+    >>> [(leadership.host, leadership.epoch, leadership.since, leadership.until) for leadership in timeline.leaderships]
+    [('n1', 4, 100, 250)]
+    >>> timeline.state_at("n1", 200).role
+    'LEADING'
+
+All times are nanoseconds of the run.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Any, Literal, NamedTuple, TypeVar
+
+import msgspec
+
+from onethrone.checker.history import Op, OpType, ordered
+from onethrone.checker.schema import End, FaultOp, GroupOp, Phase, Role, RunOp, ServerPhase, State, Stopped
+
+PHASE_NAMES = {"calm": "warm-up", "majority": "majority recovery", "everyone": "full recovery"}
+"""What people read in place of a phase's name in the history."""
+
+WINDOW_TRANSITIONS_MAX = 5_000
+"""Maximum number of transitions of one server that a timeline with a window retains."""
+
+_NO_PARAMETERS = {
+    "fault", "step", "hosts", "effects", "evidence", "began", "done", "time", "grudge", "links", "in_place_ms",
+    "trigger", "late_ms", "targets", "shape", "reason",
+}  # fmt: skip
+
+_Value = TypeVar("_Value")
+
+
+class Transition(msgspec.Struct, gc=False):
+    """The state of a server from `time` on.  A field is None if the system does not report it."""
+
+    host: str
+    time: int
+    op: int
+    role: Role | Literal["starting", "down"]
+    reason: str = ""
+    """In the server's own words, or the fault that took it down."""
+    time_error: int = 0
+    group: str | None = None
+    phase: ServerPhase | None = None
+    epoch: int | None = None
+    leader: int | None = None
+    """The sid of the server that it follows; its own if it leads."""
+    established: bool = False
+    round: int | None = None
+    accepted_epoch: int | None = None
+    current_epoch: int | None = None
+    last_zxid: int | None = None
+    vote: Any = None
+    evidence: str = ""
+    """As JSON, which takes a tenth of the memory."""
+
+    @property
+    def is_report(self) -> bool:
+        """Whether the server reported this state, as opposed to starting or being down."""
+        return self.role not in ("starting", "down")
+
+    def follows(self, epoch: int | None) -> bool:
+        """Whether the server is a follower in broadcast and in this epoch, as far as it reports them."""
+        return self.role == "FOLLOWING" and self.phase in ("broadcast", None) and self.epoch in (epoch, None)
+
+
+class Leadership(msgspec.Struct):
+    """One server's time as the established leader of one epoch."""
+
+    host: str
+    group: str | None
+    epoch: int
+    since: int
+    op: int
+    elected: int
+    """When the server won the election, before a quorum acknowledged its epoch."""
+    votes: list[str] = []
+    epoch_acks: list[str] = []
+    newleader_acks: list[str] = []
+    """The sids in the leader's evidence."""
+    serving: int | None = None
+    """When it reached the broadcast phase."""
+    ended_by: Transition | None = None
+
+    @property
+    def until(self) -> int | None:
+        """None while it lasts."""
+        return None if self.ended_by is None else self.ended_by.time
+
+
+class InjectedFault(msgspec.Struct):
+    """A fault as it went.  A time is None until the fault gets that far.
+
+    It is possibly in force from `requested` to `stopped`, and surely from `started` to `stop_requested`.
+    """
+
+    id: str
+    kind: str
+    op: int
+    outcome: Literal["armed", "unknown", "verified", "failed"] = "unknown"
+    requested: int | None = None
+    started: int | None = None
+    stop_requested: int | None = None
+    stopped: int | None = None
+    failed: int | None = None
+    in_doubt: bool = False
+    """Nobody knows whether its last step took effect."""
+    error: str = ""
+    hosts: list[str] = []
+    targets: list[str] = []
+    """The servers that it was aimed at, or else its hosts."""
+    aimed_at: str = ""
+    """How the targets were chosen, such as `leader`."""
+    shape: str = ""
+    links: dict[str, list[str]] = {}
+    """For each host, the peers whose packets it drops or receives over a lossy link."""
+    effects: list[dict[str, Any]] = []
+    parameters: dict[str, Any] = {}
+    awaits: str = ""
+    """The event that it was armed for."""
+    trigger: dict[str, Any] | None = None
+    late_ms: Any = None
+    """The event that started it, and the delay from there."""
+    changes: int = 0
+    """Completed steps between its start and its stop."""
+    evidence: dict[str, Any] = {}
+    stop_evidence: dict[str, Any] = {}
+    """What each host read back."""
+    packets: int | None = None
+    """The number of packets that it hit; None if no host counted."""
+
+    @property
+    def happened(self) -> bool:
+        """Whether it may have been in force at some time."""
+        return self.outcome in ("unknown", "verified")
+
+    @property
+    def since(self) -> int:
+        """From when it may have been in force."""
+        times = (self.requested, self.started, self.stop_requested, self.stopped)
+        return next((time for time in times if time is not None), 0)
+
+    @property
+    def until(self) -> int | None:
+        """From when it surely was not in force; None while it may be."""
+        return self.failed if self.stopped is None else self.stopped
+
+    @property
+    def takes_down(self) -> list[str]:
+        """The hosts whose servers it stops."""
+        return [host for effect in self.effects for host in _strings(effect.get("down"))]
+
+
+class LeadershipStart(NamedTuple):
+    """A leader is established."""
+
+    leadership: Leadership
+
+
+class LeadershipEnd(NamedTuple):
+    """A leader stepped down, went down, or moved on to another epoch."""
+
+    leadership: Leadership
+    transition: Transition
+
+
+class FaultStep(NamedTuple):
+    """A step of a fault was requested (`invoke`) or answered.  The fault is up to date."""
+
+    fault: InjectedFault
+    step: Literal["arm", "start", "change", "stop"]
+    type: OpType
+
+
+class PhaseStart(NamedTuple):
+    """The schedule enters a phase."""
+
+    phase: str
+    """As the history has it."""
+    time: int
+    details: dict[str, Any]
+
+    @property
+    def name(self) -> str:
+        """The phase as people read it."""
+        return PHASE_NAMES.get(self.phase, self.phase)
+
+
+Event = Transition | LeadershipStart | LeadershipEnd | FaultStep | PhaseStart
+"""What an op changed."""
+
+
+class Timeline:
+    """The timeline of a run, so far.  It is not safe to feed and read from two threads at once.
+
+    Args:
+        group: In a run with many groups, the one whose transitions are retained.  Default: the first that a server
+            reports on.  Leaderships and events are those of all groups.
+        window_ns: Forget what ended more than this long ago, so that memory stays bounded.  Default: forget nothing.
+    """
+
+    def __init__(self, group: str | None = None, window_ns: int | None = None) -> None:
+        self.group = group
+        self.run: RunOp | None = None
+        self.members: dict[str, list[str]] = {}
+        """The hosts of each group."""
+        self.transitions: dict[str, list[Transition]] = {}
+        """By host, in the order of the ensemble; each list in the order of time."""
+        self.leaderships: list[Leadership] = []
+        self.faults: dict[str, InjectedFault] = {}
+        self.phases: list[PhaseStart] = []
+        self.now = 0
+        """The latest time of any op."""
+        self.end: End | None = None
+        self._window_ns = window_ns
+        self._latest: dict[str, Transition] = {}
+        """By host, in whichever group."""
+        self._elections: defaultdict[str, dict[str | None, tuple[int, list[str]]]] = defaultdict(dict)
+        """By host and group: since when it has been LEADING, and with whose votes."""
+        self._leading: defaultdict[str, dict[str | None, Leadership]] = defaultdict(dict)
+
+    @classmethod
+    def of(cls, ops: Iterable[Op], group: str | None = None) -> Timeline:
+        """The timeline of a whole history, whose ops may be in the order of the file."""
+        timeline = cls(group)
+        for op in ordered(ops):
+            timeline.feed(op)
+        return timeline
+
+    def state_at(self, host: str, time: int) -> Transition | None:
+        """The last transition of a server up to `time`; None before its first."""
+        transitions = self.transitions.get(host, [])
+        count = bisect_right(transitions, time, key=lambda transition: transition.time)
+        return transitions[count - 1] if count else None
+
+    def leaderships_of(self, group: str | None) -> list[Leadership]:
+        """The leaderships of one group, by their start."""
+        in_group = (leadership for leadership in self.leaderships if leadership.group == group)
+        return sorted(in_group, key=lambda leadership: leadership.since)
+
+    def until(self, span: Leadership | InjectedFault) -> int:
+        """The end of a leadership or a fault; for one that lasts, the end of the timeline."""
+        return self.now if span.until is None else span.until
+
+    def faults_during(self, since: int, until: int) -> list[InjectedFault]:
+        """The faults that may have been in force at some time from `since` to `until`, both included."""
+        return [f for f in self.faults.values() if f.happened and f.since <= until and self.until(f) >= since]
+
+    def feed(self, op: Op) -> list[Event]:
+        """Applies the next op, which has the plain value of the file, and returns what it changed."""
+        self.now = max(self.now, op.time)
+        if isinstance(op.process, int):
+            return []
+        fields = op.value if isinstance(op.value, dict) else {}
+        try:
+            if op.process == "controller":
+                return self._feed_controller(op, fields)
+            if op.process == "nemesis":
+                return self._feed_nemesis(op, fields)
+            return self._feed_server(op.process, op, fields)
+        except msgspec.ValidationError:
+            return []
+
+    def _feed_controller(self, op: Op, fields: dict[str, Any]) -> list[Event]:
+        if op.f == "run" and self.run is None:
+            self.run = _typed(fields, RunOp)
+            self.members |= self.run.groups or {}
+            self.transitions = {host: [] for host in self.run.ensemble} | self.transitions
+        elif op.f == "group":
+            group = _typed(fields, GroupOp)
+            self.members[group.group] = group.members
+        elif op.f == "end":
+            self.end = _typed(fields, End)
+        elif op.f == "phase":
+            details = {name: value for name, value in fields.items() if name != "phase"}
+            self.phases.append(PhaseStart(_typed(fields, Phase).phase, op.time, details))
+            return [self.phases[-1]]
+        return []
+
+    # ---- servers -------------------------------------------------------------------------------------------------
+
+    def _feed_server(self, host: str, op: Op, fields: dict[str, Any]) -> list[Event]:
+        if op.f == "state":
+            evidence = fields.get("evidence")
+            return self._enter(_reported(host, op, fields), evidence if isinstance(evidence, dict) else {})
+        if op.f == "started":
+            return self._enter(Transition(host, op.time, op.index, "starting", "started", op.time_error or 0), {})
+        if op.f == "stopped":
+            stopped = _typed(fields, Stopped)
+            reason = " ".join(str(part) for part in ("stopped", stopped.how, stopped.code) if part is not None)
+            return self._enter(Transition(host, op.time, op.index, "down", reason, op.time_error or 0), {})
+        return []
+
+    def _enter(self, transition: Transition, evidence: dict[str, Any]) -> list[Event]:
+        host, previous = transition.host, self._latest.get(transition.host)
+        if previous is not None:
+            if transition.role == previous.role == "down":
+                return []
+            # The conversion from a host's clock jitters within its error.
+            transition.time = max(transition.time, previous.time)
+        self._latest[host] = transition
+        if self.group is None:
+            self.group = transition.group
+        if transition.group in (None, self.group):
+            self.transitions.setdefault(host, []).append(transition)
+        events: list[Event] = [transition]
+        for group in [transition.group] if transition.is_report else list(self._elections[host]):
+            events += self._update_leadership(transition, group, evidence)
+        self._forget()
+        return events
+
+    def _update_leadership(self, transition: Transition, group: str | None, evidence: dict[str, Any]) -> list[Event]:
+        host, epoch = transition.host, transition.epoch
+        leading, elections = self._leading[host], self._elections[host]
+        events: list[Event] = []
+        if group in leading and not (transition.established and epoch == leading[group].epoch):
+            leading[group].ended_by = transition
+            events.append(LeadershipEnd(leading.pop(group), transition))
+        if transition.role != "LEADING":
+            elections.pop(group, None)
+            return events
+        elected, votes = elections.setdefault(group, (transition.time, _sids(evidence.get("votes"))))
+        if not transition.established or epoch is None:
+            return events
+        if group not in leading:
+            votes = votes or _sids(evidence.get("votes"))
+            leading[group] = Leadership(host, group, epoch, transition.time, transition.op, elected, votes)
+            self.leaderships.append(leading[group])
+            events.append(LeadershipStart(leading[group]))
+        leadership = leading[group]
+        leadership.epoch_acks = leadership.epoch_acks or _sids(evidence.get("epoch_acks"))
+        leadership.newleader_acks = leadership.newleader_acks or _sids(evidence.get("newleader_acks"))
+        if leadership.serving is None and transition.phase == "broadcast":
+            leadership.serving = transition.time
+        return events
+
+    def _forget(self) -> None:
+        if self._window_ns is None:
+            return
+        oldest = self.now - self._window_ns
+        for transitions in self.transitions.values():
+            older = bisect_right(transitions, oldest, key=lambda transition: transition.time) - 1
+            del transitions[: max(0, older, len(transitions) - WINDOW_TRANSITIONS_MAX)]
+        self.leaderships = [span for span in self.leaderships if self.until(span) >= oldest]
+        self.faults = {name: fault for name, fault in self.faults.items() if self.until(fault) >= oldest}
+
+    # ---- faults --------------------------------------------------------------------------------------------------
+
+    def _feed_nemesis(self, op: Op, fields: dict[str, Any]) -> list[Event]:
+        value = _typed(fields, FaultOp)
+        self._forget()
+        if value.fault not in self.faults:
+            self.faults[value.fault] = InjectedFault(value.fault, op.f, op.index)
+        fault = self.faults[value.fault]
+        events: list[Event] = [FaultStep(fault, value.step, op.type)]
+        if value.step == "arm":
+            condition = fields.get("when")
+            fault.outcome, fault.awaits = "armed", str(condition.get("event")) if isinstance(condition, dict) else ""
+        elif value.step == "start":
+            _describe(fault, value, fields)
+            _record_start(fault, op)
+        elif value.step == "stop":
+            _record_stop(fault, op, value)
+        else:
+            fault.changes += op.type == "ok"
+        fault.error = op.error or fault.error
+        if op.type != "invoke":
+            fault.in_doubt = op.type == "info" and value.step != "arm"
+        if (value.step, op.type, fault.outcome) == ("start", "ok", "verified"):
+            for host in fault.takes_down:
+                if host in self._latest:
+                    events += self._enter(Transition(host, op.time, fault.op, "down", f"{op.f} ({fault.id})"), {})
+        return events
+
+
+def shared_epochs(leaderships: Iterable[Leadership]) -> set[int]:
+    """The epochs in which more than one server was established.  The leaderships are those of one group."""
+    first: dict[int, str] = {}
+    return {span.epoch for span in leaderships if first.setdefault(span.epoch, span.host) != span.host}
+
+
+def _typed(fields: dict[str, Any], kind: type[_Value]) -> _Value:
+    """An op's value as the checker's type; a null field is absent.  Raises msgspec.ValidationError."""
+    return msgspec.convert({name: value for name, value in fields.items() if value is not None}, kind)
+
+
+def _reported(host: str, op: Op, fields: dict[str, Any]) -> Transition:
+    state, evidence = _typed(fields | {"evidence": None}, State), fields.get("evidence")
+    return Transition(
+        host,
+        op.time,
+        op.index,
+        state.role,
+        reason=str(fields.get("reason") or ""),
+        time_error=op.time_error or 0,
+        group=state.group,
+        phase=state.phase,
+        epoch=state.epoch,
+        leader=state.leader,
+        established=state.is_established,
+        round=state.round,
+        accepted_epoch=state.accepted_epoch,
+        current_epoch=state.current_epoch,
+        last_zxid=state.last_zxid,
+        vote=fields.get("vote"),
+        evidence=msgspec.json.encode(evidence).decode() if evidence else "",
+    )
+
+
+def _describe(fault: InjectedFault, value: FaultOp, fields: dict[str, Any]) -> None:
+    """Fills in what the fault is.  The checker's type lacks the fields that are only for people."""
+    fault.hosts = value.hosts or fault.hosts
+    fault.effects = fault.effects if value.effects is None else value.effects
+    fault.evidence = value.evidence or fault.evidence
+    fault.targets = _strings(fields.get("targets")) or fault.targets or fault.hosts
+    fault.shape = str(fields.get("shape") or fault.shape)
+    fault.aimed_at = str(fields.get("reason") or fault.aimed_at)
+    fault.parameters = {name: field for name, field in fields.items() if name not in _NO_PARAMETERS}
+    if isinstance(fields.get("trigger"), dict):
+        fault.trigger, fault.late_ms = fields["trigger"], fields.get("late_ms")
+    links = fields.get("grudge") or fields.get("links")
+    for effect in fault.effects:
+        links = links or effect.get("drops") or effect.get("degraded")
+    if isinstance(links, dict):
+        fault.links = {host: _strings(peers) for host, peers in links.items()}
+
+
+def _record_start(fault: InjectedFault, op: Op) -> None:
+    if fault.outcome == "armed":
+        fault.outcome, fault.error = "unknown", ""
+    if op.type == "invoke" and fault.requested is None:
+        fault.requested = op.time
+    elif op.type == "ok":
+        fault.started = op.time
+        if fault.evidence:
+            fault.outcome = "verified"
+    elif op.type == "fail":
+        fault.outcome, fault.failed = "failed", op.time
+
+
+def _record_stop(fault: InjectedFault, op: Op, value: FaultOp) -> None:
+    fault.stop_evidence = value.evidence or fault.stop_evidence
+    for evidence in (value.evidence or {}).values():
+        if isinstance(evidence, dict) and isinstance(evidence.get("packets"), int):
+            fault.packets = (fault.packets or 0) + evidence["packets"]
+    if op.type == "invoke" and fault.stop_requested is None:
+        fault.stop_requested = op.time
+    elif op.type == "ok":
+        fault.stopped = op.time
+
+
+def _strings(value: object) -> list[str]:
+    return [str(member) for member in value] if isinstance(value, list) else []
+
+
+def _sids(evidence: object) -> list[str]:
+    """The members of a list or the keys of an object, in the order of numbers."""
+    if not isinstance(evidence, list | dict):
+        return []
+    return sorted((str(sid) for sid in evidence), key=lambda sid: (len(sid), sid))
