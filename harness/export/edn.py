@@ -6,7 +6,7 @@
 The rules:
 
 1.  A line for each op, in the history's order.  Words are keywords: `:type`, `:f`, the keys of maps, and a process
-    that is no client (`:n3`, `:controller`).  A word that EDN does not take as a keyword is a string.
+    that is no client (`:n3`, `:controller`).  A word that EDN does not accept as a keyword is a string.
 2.  Clients are as Jepsen's are: an operation whose end nobody knows is `:info`, and its process never comes again.
 3.  The nemesis is as Jepsen's is: all its ops are `:info`, and `:f` says whether a fault begins or ends
     (`:start-partition`, `:stop-partition`).  What the type was in our history is `:reported`.
@@ -23,7 +23,7 @@ from typing import Any
 from onethrone.checker.history import Op
 
 _KEYWORD = re.compile(r"[A-Za-z*!_?$%&=<>][A-Za-z0-9*!_?$%&=<>.+-]*")
-"""Words that every reader of EDN takes as a keyword.  The format allows a few more, with rules of their own."""
+"""Words that every reader of EDN accepts as a keyword.  The format allows a few more, with rules of their own."""
 _ESCAPED = re.compile(r'["\\\x00-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069]')
 _SHORT = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 _CONSTANTS = {None: "nil", True: "true", False: "false"}
@@ -55,7 +55,7 @@ def _line(op: Op) -> str:
     if op.error is not None:
         parts.append(f":error {string(op.error)}")
     if op.more:
-        parts.extend(f"{keyword(name)} {value(what)}" for name, what in op.more.items() if name != "reported")
+        parts.extend(f"{keyword(name)} {value(item)}" for name, item in op.more.items() if name != "reported")
     return ", ".join(parts) + "}\n"
 
 
@@ -63,17 +63,17 @@ def _process(process: int | str) -> str:
     return str(process) if isinstance(process, int) else keyword(process)
 
 
-def value(what: Any) -> str:
+def value(item: Any) -> str:
     """A value of JSON as EDN."""
-    if isinstance(what, str):
-        return string(what)
-    if isinstance(what, dict):
-        return "{" + ", ".join(f"{keyword(name)} {value(of)}" for name, of in what.items()) + "}"
-    if isinstance(what, list):
-        return "[" + " ".join(map(value, what)) + "]"
-    if isinstance(what, int) and not _LONG_MIN <= what <= _LONG_MAX:
-        return f"{what}N"
-    return _CONSTANTS[what] if what is None or isinstance(what, bool) else repr(what)
+    if isinstance(item, str):
+        return string(item)
+    if isinstance(item, dict):
+        return "{" + ", ".join(f"{keyword(name)} {value(member)}" for name, member in item.items()) + "}"
+    if isinstance(item, list):
+        return "[" + " ".join(map(value, item)) + "]"
+    if isinstance(item, int) and not _LONG_MIN <= item <= _LONG_MAX:
+        return f"{item}N"
+    return _CONSTANTS[item] if item is None or isinstance(item, bool) else repr(item)
 
 
 def keyword(word: str) -> str:
@@ -85,5 +85,5 @@ def string(text: str) -> str:
     return f'"{_ESCAPED.sub(_escape, text)}"'
 
 
-def _escape(found: re.Match[str]) -> str:
-    return _SHORT.get(found[0]) or f"\\u{ord(found[0]):04x}"
+def _escape(match: re.Match[str]) -> str:
+    return _SHORT.get(match[0]) or f"\\u{ord(match[0]):04x}"

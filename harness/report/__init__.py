@@ -1,9 +1,8 @@
-"""The report of a run: one HTML file that somebody reads in the morning, offline.
+"""The report of a run: one HTML file that you can read offline, or send to somebody.
 
-`write_report` reads the history once (`build`), renders `page.html` with what it found (`page`), and puts styles,
-script and data into the same file.  The page asks the network for nothing, and says so to the browser in its content
-security policy: only the blocks with our own hashes may run or style, so text that came from a host stays text even if
-a place were forgotten that ought to escape it.
+`build` turns a history and its verdict into a view, and `page` renders the view with `page.html`.  Styles, script and
+data go into the same file.  Its content security policy lets only our own blocks run or style, so text from a host
+stays text even if a template forgets to escape it.
 """
 
 from onethrone.harness.report.page import report_run, write_report

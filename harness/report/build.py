@@ -1,498 +1,341 @@
-"""From a history and its verdict to what the page shows, in one pass over the history.
+"""Builds the view of a run, which is everything that its page shows, from its history and its verdict.
 
-    history.jsonl --> lanes, faults, clients, phases, the ops that prove a violation --> view
-    verdict       --> which ops are wanted, the sentence, the promises' results
+    history.jsonl --> timeline, clients, connectivity, the ops that prove a violation --> view
+    verdict       --> headline, promises, violations
 
-What is kept grows with transitions and faults, not with what clients did.  `view` has two parts: what the template
-writes as words and tables, and `data`, the columns that the timeline draws.
+Memory grows with transitions and faults, not with what clients did.  The view has two parts: what the template writes
+as text and tables, and `data`, the columns that the page's script draws.
 """
 
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from statistics import median
 from typing import Any
 
-import msgspec
-
-from onethrone.checker.history import FILE_NAMES, Op, read
-from onethrone.checker.reported_errors import ReportedError
+from onethrone.checker.history import FILE_NAMES, Op, ordered, read
+from onethrone.checker.results import Violation
+from onethrone.checker.verdict import Verdict
 from onethrone.harness.common import files
-from onethrone.harness.report import elections
-from onethrone.harness.report.causes import Causes
+from onethrone.harness.common.timeline import Timeline, shared_epochs
+from onethrone.harness.report.causes import Cause, find_cause
 from onethrone.harness.report.clients import ClientRows
 from onethrone.harness.report.connectivity import connectivity
-from onethrone.harness.report.explanation import why
-from onethrone.harness.report.faults import FaultRow, Faults
-from onethrone.harness.report.formatting import Strings, compact, mapping, pretty, stat, texts, visible, words
-from onethrone.harness.report.groups import GroupRows
-from onethrone.harness.report.history_lines import Lines
-from onethrone.harness.report.lanes import US, Lane, Reign, shared_epochs, time_elections
-from onethrone.harness.report.messages import exchanged, undelivered
+from onethrone.harness.report.elections import Election, distribution, elections_of
+from onethrone.harness.report.explanation import explanation
+from onethrone.harness.report.faults import fault_data, fault_row
+from onethrone.harness.report.formatting import US, as_dict, compact, format_field, format_value, pretty, truncate, visible
+from onethrone.harness.report.groups import group_rows, ranked_groups
+from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
+from onethrone.harness.report.lanes import Lanes
+from onethrone.harness.report.messages import read_messages, undelivered
 from onethrone.harness.report.violations import (
     FORMULA_0_1,
-    SPANS,
-    VIOLATIONS_MAX,
-    Judged,
-    broken,
-    led_to,
-    promise,
-    sentence,
-    violations_of,
+    by_promise,
+    headline,
+    promise_row,
+    ranked_violations,
+    span_of,
+    steps_to,
+    violation_data,
+    violation_row,
 )
 
-CONTEXT_OPS = 12
-"""Minimum number of ops that the page includes before and after each proof."""
 PROOFS_MAX = 120
-"""The most ops shown as proof, over all violations: a broken run may violate a promise in every second of an hour."""
+"""Maximum number of ops that are quoted as proof.  A run may violate a promise in every second of an hour."""
+PROOF_LENGTH_MAX = 8_000
 ROWS_MAX = 100
-"""The most rows of a table; the timeline shows all."""
-TEXT_BYTES_MAX = 1_000_000
-EVIDENCE_BYTES_MAX = 750_000
-"""What hosts wrote may not make the file larger than this, however long the run was."""
+"""Maximum number of rows of a table.  The timeline shows everything."""
 UNDELIVERED_OF_MAX = 20
-"""Maximum number of violations of which the page lists what did not get through."""
-PRETTY_MAX = 8_000
-IN_FORCE_MAX = 12
-"""The most faults that an epoch names."""
-STORY_MAX = 6_000
-"""Characters of a run's story."""
+"""Maximum number of violations for which the page lists the messages that were lost."""
+STORY_BYTES_MAX = 6_000
+
+Row = dict[str, Any]
 
 
-class _Collected:
-    """What one pass over the history leaves."""
+class _Run:
+    """What one pass over a history collects."""
 
-    def __init__(self, proofs: set[int], groups: GroupRows) -> None:
-        self._groups = groups
-        self.downs: list[tuple[str, int]] = []
-        self.strings = Strings(TEXT_BYTES_MAX)
-        self.evidence = Strings(EVIDENCE_BYTES_MAX)
-        self.lanes: dict[str, Lane] = {}
-        self.faults = Faults()
-        self.clients = ClientRows()
-        self.phases: list[tuple[int, str, str]] = []
-        self.run: dict[str, Any] = {}
-        self.complete = False
-        self.end = 0
+    def __init__(self, history: Path, group: str | None, proof_indexes: set[int]) -> None:
+        self.folder = history if history.is_dir() else history.parent if history.name in FILE_NAMES else None
         self.ops = 0
-        self.proofs: list[Op] = []
-        self.lines = Lines({i for proof in proofs for i in range(proof - CONTEXT_OPS, proof + CONTEXT_OPS + 1)})
-        self._wanted = proofs
+        self.header: dict[str, Any] = {}
+        """The value of the first op, including the fields that the checker's type lacks."""
+        self.proofs: dict[int, Op] = {}
+        self.clients = ClientRows()
+        self.lines = HistoryLines(proof_indexes)
+        reader = read(history)
+        self.timeline = Timeline(group)
+        for op in ordered(self._collect(reader, proof_indexes)):
+            self.timeline.feed(op)
+        self.reader_notes = reader.notes
+        self.hosts = {host: self._host(host) for host in self.timeline.transitions}
 
-    def feed(self, op: Op) -> None:
-        self.ops += 1
-        self.end = max(self.end, op.time)
-        self.lines.feed(op)
-        if op.index in self._wanted:
-            self.proofs.append(op)
-        group = self._groups.shown
-        if group is not None:
-            self._groups.feed(op)
-        if op.process == "nemesis":
-            self.faults.feed(op)
-        elif op.process == "controller":
-            self._controller(op)
-        elif isinstance(op.process, int):
-            self.clients.feed(op)
-        elif op.f in ("started", "stopped") or (op.f == "state" and mapping(op.value).get("group") == group):
-            self.lane(op.process).feed(op)
+    def _collect(self, ops: Iterable[Op], proof_indexes: set[int]) -> Iterator[Op]:
+        """Collects what needs no sorting, and yields the ops that do."""
+        for op in ops:
+            self.ops += 1
+            self.lines.feed(op)
+            if op.index in proof_indexes:
+                self.proofs[op.index] = op
+            if (op.process, op.f) == ("controller", "run"):
+                self.header = as_dict(op.value)
+            if isinstance(op.process, int):
+                self.clients.feed(op)
+                self.timeline.feed(op)
+            else:
+                yield op
 
-    def lane(self, host: str) -> Lane:
-        if host not in self.lanes:
-            self.lanes[host] = Lane(host, self.strings, self.evidence)
-        return self.lanes[host]
-
-    def _controller(self, op: Op) -> None:
-        value = mapping(op.value)
-        if op.f == "run":
-            self.run = value
-            for host in mapping(value.get("ensemble")):
-                self.lane(host)
-        elif op.f == "phase":
-            rest = ", ".join(f"{k} {compact(v)}" for k, v in value.items() if k != "phase")
-            self.phases.append((op.time, visible(str(value.get("phase"))), rest))
-        elif op.f == "end":
-            self.complete = bool(value.get("complete"))
-
-    def finish(self) -> None:
-        """Sorts the lanes, after writing into them whom faults took down without a last word."""
-        for fault in self.faults.faults.values():
-            if fault.outcome == "verified" and fault.began is not None:
-                for host in fault.takes_down():
-                    self.downs.append((host, fault.began))
-                    if host in self.lanes:
-                        self.lanes[host].taken_down(fault.began, fault.index, f"{fault.kind} ({fault.id})")
-        for lane in self.lanes.values():
-            lane.finish()
-        self.phases.sort()
+    def _host(self, host: str) -> dict[str, str]:
+        server = as_dict(as_dict(self.header.get("ensemble")).get(host))
+        return {
+            "name": visible(host),
+            "sid": format_value(server.get("sid")),
+            "role": format_value(server.get("role")) or "participant",
+            "address": format_value(server.get("address")),
+            "system": format_value(server.get("system")),
+        }
 
 
-def build(history: Path, verdict: Judged, group: str | None = None) -> dict[str, Any]:
-    """The view of the history at `history` (the file, or a run's folder) with its verdict.
+def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str, Any]:
+    """The view of a run.
 
-    The timeline shows `group`, or else the group of the first violation.
-    Raises checker.history.HistoryError when the history cannot be read.
+    Args:
+        history: A history file, or a run's folder.
+        verdict: The verdict on that history.
+        group: The group for the timeline, in a run with many.  Default: the group of the first violation.
+
+    Raises:
+        HistoryError: The history cannot be read.
     """
-    results = [{"name": name, **mapping(result)} for name, result in mapping(verdict.get("results")).items()]
-    judged = [result for result in results if result.get("judged") is not False]
-    proofs: set[int] = set()
-    for result in judged:
-        for violation in (result.get("violations") or [])[:VIOLATIONS_MAX]:
-            for index in violation.get("ops") or []:
-                if len(proofs) < PROOFS_MAX:
-                    proofs.add(index)
-    reader = read(history)
-    accused = [violation["group"] for violation in violations_of(judged, proofs, {})]
-    groups = GroupRows(verdict, next((name for name in (group, *accused) if name is not None), None))
-    found = _Collected(proofs, groups)
-    for op in reader:
-        found.feed(op)
-    found.finish()
-
-    faults = list(found.faults.faults.values())
-    reigns = sorted((r for lane in found.lanes.values() for r in lane.reigns()), key=lambda r: r.since)
-    hosts = _hosts(found)
-    names = [host["name"] for host in hosts]
-    links, gaps = connectivity(history, names, groups.shown, groups.members.get(groups.shown, ()))
-    time_elections(reigns, gaps)
-    times_of_faults = [(*fault.possible(found.end), fault.id) for fault in faults if fault.happened]
-    for reign in reigns:
-        reign.faults = _in_force(times_of_faults, reign.since - reign.empty_before, reign.since)
-    run = _run(found)
-    promises = [promise(result, run["why"]) for result in results]
-    violations = violations_of(judged, proofs, {f.id: f for f in faults})
-    causes = Causes(found.lanes, found.faults.faults, found.proofs, found.end, groups.shown)
-    violations = [violation | causes.of(violation) for violation in violations]
-    folder = history if history.is_dir() else history.parent if history.name in FILE_NAMES else None
-    spans = [_span(v) for v in violations if v["time"] is not None]
-    messages = exchanged(folder, names, spans)
-    if messages.found is not None:
-        for violation in violations[:UNDELIVERED_OF_MAX]:
-            if violation["since"] is not None:
-                violation["undelivered"] = undelivered(messages.found, _span(violation), violation["who"])
-    drawn = [violation for violation in violations if violation.get("group") in (None, groups.shown)]
+    violations = ranked_violations(verdict)
+    preferred = [group, *(violation.group for violation in violations)]
+    groups = ranked_groups(verdict, next((name for name in preferred if name is not None), None))
+    proof_indexes = list(dict.fromkeys(index for violation in violations for index in violation.ops))
+    run = _Run(history, groups[0] if groups else None, set(proof_indexes[:PROOFS_MAX]))
+    timeline, facts = run.timeline, _facts(run)
+    links, outages = connectivity(history, timeline)
+    elections = elections_of(timeline, outages)
+    lanes = Lanes(timeline)
+    messages = read_messages(run.folder, list(run.hosts), [span_of(violation) for violation in violations])
+    causes = [find_cause(violation, timeline, run.proofs) for violation in violations]
+    rows = []
+    for number, (violation, cause) in enumerate(zip(violations, causes, strict=True), 1):
+        rows.append(violation_row(number, violation, cause, timeline, run.proofs))
+        if messages.exchange is not None and violation.since is not None and number <= UNDELIVERED_OF_MAX:
+            rows[-1]["undelivered"] = undelivered(messages.exchange, span_of(violation), cause.servers)
     return {
-        "run": run,
-        "verdict": sentence(verdict),
-        "broken": broken(violations, promises),
-        "violations": len(violations),
-        "story": _story(folder),
-        "led_to": led_to(violations[0], reigns if accused[0] == groups.shown else [], faults) if violations else [],
-        "walk": _walk(folder, violations),
-        "proofs": _proofs(found.proofs),
-        "promises": promises,
-        "groups": groups.rows(found.downs, violations, found.end),
-        "hosts": hosts,
-        "reigns": _reigns(reigns, {h["name"]: h for h in hosts}),
-        "faults": _faults(faults, found.end),
-        "clients": found.clients.table(),
-        "client_errors": [(visible(error), count) for error, count in found.clients.errors.most_common(8)],
-        "leaders": {
-            "epochs": len({r.epoch for r in reigns}),
-            "gaps": sum(1 for r in reigns[1:] if r.empty_before),
-            "none_ns": sum(b - a for a, b in gaps),
-            "majority_ns": _longest_of_majority(results),
-            "longest_ns": max((b - a for a, b in gaps), default=0),
-            "median_ns": _median([r.empty_before for r in reigns[1:] if r.empty_before]),
-        },
-        "elections": elections.distribution(reigns, {f.id: visible(f.kind) for f in faults}),
-        "notes": [*_notes(found, reader.notes, verdict), *messages.notes],
-        "data": _data(found, faults, reigns, gaps, drawn, hosts)
-        | {"hearing": links, "messages": messages.columns, "ops": found.lines.columns()},
-        **why(folder, found.end),
-    } | ({"complaints": complaints} if (complaints := _complaints(verdict)) else {})
+        "run": facts,
+        "verdict": headline(verdict),
+        "violated": by_promise(rows, verdict),
+        "violation_count": len(violations),
+        "story": _story(run.folder),
+        "steps": steps_to(violations[0], causes[0], timeline) if violations else [],
+        "replay_command": _replay_command(run.folder, violations, causes),
+        "proofs": [_proof_row(op) for op in run.proofs.values()],
+        "promises": [promise_row(result, facts["explanations"]) for result in verdict.results],
+        "groups": group_rows(groups, verdict, timeline, violations),
+        "hosts": list(run.hosts.values()),
+        "leaderships": _leadership_table(elections, run),
+        "faults": _fault_table(timeline),
+        "clients": run.clients.table(),
+        "client_errors": [(visible(error), count) for error, count in run.clients.errors.most_common(8)],
+        "leaders": _leader_metrics(elections, outages, verdict),
+        "elections": distribution(elections),
+        "reported_errors": _reported_errors(verdict),
+        "notes": [*_notes(run, lanes, verdict), *messages.notes],
+        "explanation": explanation(run.folder, timeline.now),
+        "data": _data(run, lanes, outages, violations) | {"connectivity": links, "messages": messages.columns},
+    }
 
 
-def _span(violation: dict[str, Any]) -> tuple[int, int]:
-    """From when to when a violation is shown, in nanoseconds: an instant, unless it has a span."""
-    if violation["since"] is None:
-        return violation["time"], violation["time"]
-    return violation["since"], violation["until"]
+# ---- text and tables -----------------------------------------------------------------------------------------------
 
 
-def _longest_of_majority(results: list[dict[str, Any]]) -> int | None:
-    """The longest time, in nanoseconds, in which a healthy majority had no common leader; None: not known."""
-    for result in results:
-        longest_s = mapping(result.get("stats")).get("longest_without_leader_s")
-        if isinstance(longest_s, int | float):
-            return round(longest_s * 1e9)
-    return None
+def _facts(run: _Run) -> dict[str, Any]:
+    header = run.header
+    bounds = {name: bound for name, bound in as_dict(header.get("bounds")).items() if bound is not None}
+    explanations = as_dict(header.get("why")) or ({} if "convergence_s" in bounds else FORMULA_0_1)
+    return {
+        "name": format_value(header.get("name")) or "a run",
+        "system": format_value(header.get("system")),
+        "bug": format_value(header.get("bug")),
+        "simulated": header.get("simulated") is True,
+        "seed": format_value(header.get("seed")),
+        "quorum": format_value(as_dict(header.get("quorum")).get("kind")),
+        "settings": [format_field(*setting) for setting in as_dict(header.get("settings")).items()],
+        "bounds": [format_field(*bound) for bound in bounds.items()],
+        "explanations": {promise: format_value(text) for promise, text in explanations.items()},
+        "end": run.timeline.now,
+        "ops": run.ops,
+    }
 
 
 def _story(folder: Path | None) -> str:
-    """What the run's folder tells in `story.txt`: a shrunk run has one."""
+    """The text of `story.txt`, which the folder of a shrunk run has."""
     try:
         if folder is not None:
             with files.open_file(folder / "story.txt") as file:
-                return visible(file.read(STORY_MAX).decode(errors="replace")).strip()
+                return visible(file.read(STORY_BYTES_MAX).decode(errors="replace")).strip()
     except OSError:
         pass
     return ""
 
 
-def _walk(folder: Path | None, violations: list[dict[str, Any]]) -> str:
-    """The command that walks through the inputs of a server that broke the promise, up to then."""
-    for violation in violations:
-        for server in violation["who"]:
-            if folder is not None and violation["time"] is not None and (folder / server / "journal.jsonl").exists():
-                until = f"{violation['time'] / 1e9 + 0.001:.3f}s"
+def _replay_command(folder: Path | None, violations: Sequence[Violation], causes: Sequence[Cause]) -> str:
+    """The command that steps through the inputs of a server, up to its violation."""
+    for violation, cause in zip(violations, causes, strict=True):
+        for server in cause.servers:
+            if folder is not None and (folder / server / "journal.jsonl").exists():
+                until = f"{violation.time / 1e9 + 0.001:.3f}s"
                 return shlex.join(["onethrone", "replay", str(folder), "--server", server, "--until", until, "--step"])
     return ""
 
 
-def _proofs(ops: list[Op]) -> list[dict[str, Any]]:
-    rows = []
-    for op in ops:
-        value = mapping(op.value)
-        text = pretty(op.value)
-        rows.append(
-            {
-                "index": op.index,
-                "time": op.time,
-                "time_error": op.time_error,
-                "process": visible(str(op.process)),
-                "type": op.type,
-                "f": visible(op.f),
-                "summary": _summary(op, value),
-                "json": text if len(text) <= PRETTY_MAX else text[:PRETTY_MAX] + " ... (the rest is in the history)",
-                "error": visible(op.error or ""),
-            }
-        )
-    return rows
+def _proof_row(op: Op) -> Row:
+    return {
+        "index": op.index,
+        "time": op.time,
+        "time_error": op.time_error,
+        "process": visible(str(op.process)),
+        "type": op.type,
+        "f": visible(op.f),
+        "summary": _summary(op),
+        "json": truncate(pretty(op.value), PROOF_LENGTH_MAX, CUT_SHORT),
+        "error": visible(op.error or ""),
+    }
 
 
-def _summary(op: Op, value: dict[str, Any]) -> str:
+def _summary(op: Op) -> str:
+    value = as_dict(op.value)
     if op.f == "state":
         epoch = value.get("epoch")
         parts = (value.get("role"), value.get("phase"), epoch is not None and f"epoch {epoch}")
         role = " ".join(str(part) for part in parts if part) + (", established" if value.get("established") else "")
         return visible(f"{role}: {value['reason']}" if value.get("reason") else role)
     if op.process == "nemesis":
-        return visible(f"{value.get('fault')} {value.get('step')} on {' '.join(texts(value.get('hosts')))}")
-    text = compact(op.value)
-    return text if len(text) <= 160 else text[:160] + " ..."
+        return visible(f"{value.get('fault')} {value.get('step')} on {format_value(value.get('hosts'))}")
+    return truncate(compact(op.value), 160)
 
 
-# ---- tables --------------------------------------------------------------------------------------------------------
+def _leadership_table(elections: Sequence[Election], run: _Run) -> dict[str, Any]:
+    shared = shared_epochs(election.leadership for election in elections)
+    rows = [
+        {
+            "epoch": leadership.epoch,
+            "host": run.hosts[leadership.host],
+            "index": leadership.op,
+            "since": leadership.since,
+            "serving": leadership.serving,
+            "until": leadership.until,
+            "ended_by": visible(leadership.ended_by.reason) if leadership.ended_by else "",
+            "votes": [visible(sid) for sid in leadership.votes],
+            "epoch_acks": [visible(sid) for sid in leadership.epoch_acks],
+            "newleader_acks": [visible(sid) for sid in leadership.newleader_acks],
+            "leaderless_ns": leaderless_ns,
+            "faults": [visible(fault.id) for fault in faults],
+            "shared": leadership.epoch in shared,
+        }
+        for leadership, leaderless_ns, faults in elections
+    ]
+    return _table(rows, importance=lambda row: (row["shared"], row["leaderless_ns"]))
 
 
-def _run(found: _Collected) -> dict[str, Any]:
-    run = found.run
-    bounds = {k: v for k, v in mapping(run.get("bounds")).items() if v is not None}
-    why = mapping(run.get("why")) or ({} if "convergence_s" in bounds else FORMULA_0_1)
-    return {
-        "name": words(run.get("name")) or "a run",
-        "system": words(run.get("system")),
-        "bug": words(run.get("bug")),
-        "simulated": run.get("simulated") is True,
-        "seed": words(run.get("seed")),
-        "quorum": words(mapping(run.get("quorum")).get("kind")),
-        "settings": [stat(k, v) for k, v in mapping(run.get("settings")).items()],
-        "bounds": [stat(k, v) for k, v in bounds.items()],
-        "why": {promise: words(text) for promise, text in why.items()},
-        "end": found.end,
-        "ops": found.ops,
+def _fault_table(timeline: Timeline) -> dict[str, Any]:
+    rows = [fault_row(fault) for fault in timeline.faults.values()]
+    verified = [row["kind"] for row in rows if row["outcome"] == "verified"]
+    return _table(rows, importance=lambda row: row["outcome"] != "verified") | {
+        "kinds": len(set(verified)),
+        "verified": len(verified),
+        "failed": sum(row["outcome"] == "failed" for row in rows),
     }
 
 
-def _hosts(found: _Collected) -> list[dict[str, str]]:
-    ensemble = mapping(found.run.get("ensemble"))
+def _table(rows: list[Row], importance: Callable[[Row], Any]) -> dict[str, Any]:
+    """The `ROWS_MAX` most important rows in their original order, and the number of all."""
+    ranked = sorted(range(len(rows)), key=lambda index: importance(rows[index]), reverse=True)
+    return {"rows": [rows[index] for index in sorted(ranked[:ROWS_MAX])], "all": len(rows)}
+
+
+def _leader_metrics(elections: Sequence[Election], outages: Sequence[tuple[int, int]], verdict: Verdict) -> Row:
+    gaps = [election.leaderless_ns for election in elections[1:] if election.leaderless_ns]
+    return {
+        "epochs": len({election.leadership.epoch for election in elections}),
+        "gaps": len(gaps),
+        "leaderless_ns": sum(until - since for since, until in outages),
+        "longest_wait_ns": round((verdict.longest.wait_s or 0) * 1e9),
+        "longest_ns": max((until - since for since, until in outages), default=0),
+        "median_ns": int(median(gaps)) if gaps else 0,
+    }
+
+
+def _reported_errors(verdict: Verdict) -> list[Row]:
     return [
         {
-            "name": host,
-            "shown": visible(host),
-            "sid": words(mapping(ensemble.get(host)).get("sid")),
-            "role": words(mapping(ensemble.get(host)).get("role")) or "participant",
-            "address": words(mapping(ensemble.get(host)).get("address")),
-            **_system(mapping(ensemble.get(host))),
+            "signature": visible(error.signature),
+            "count": error.count,
+            "hosts": [visible(host) for host in error.hosts],
+            "time": error.time,
+            "first": error.first,
+            "line": visible(error.line),
         }
-        for host in found.lanes
+        for error in verdict.complaints[:ROWS_MAX]
     ]
 
 
-def _system(server: dict[str, Any]) -> dict[str, str]:
-    """The system of a server, where servers are not all of one."""
-    return {"system": words(server["system"])} if server.get("system") else {}
-
-
-def _in_force(times: list[tuple[int, int, str]], since: int, until: int) -> list[str]:
-    found = [name for a, b, name in times if a <= until and b >= since]
-    return found[:IN_FORCE_MAX]
-
-
-def _reigns(reigns: list[Reign], hosts: dict[str, dict[str, str]]) -> dict[str, Any]:
-    shared = shared_epochs(reigns)
-    rows = [
-        {
-            "epoch": reign.epoch,
-            "host": hosts[reign.host]["shown"],
-            "sid": hosts[reign.host]["sid"],
-            **_system(hosts[reign.host]),
-            "index": reign.index,
-            "elected": reign.elected,
-            "since": reign.since,
-            "serving": reign.serving,
-            "until": reign.until,
-            "ended_by": reign.ended_by,
-            "votes": [visible(s) for s in reign.votes],
-            "acks": [visible(s) for s in reign.acks],
-            "newleader_acks": [visible(s) for s in reign.newleader_acks],
-            "empty_before": reign.empty_before,
-            "faults": [visible(f) for f in reign.faults],
-            "shared": reign.epoch in shared,
-        }
-        for reign in reigns
-    ]
-    return _shortened(rows, lambda row: row["shared"] * 10**18 + row["empty_before"], lambda row: row["since"])
-
-
-def _faults(faults: list[FaultRow], end: int) -> dict[str, Any]:
-    rows = [
-        {
-            "id": visible(fault.id),
-            "kind": visible(fault.kind),
-            "group": fault.group,
-            "index": fault.index,
-            "hosts": [visible(h) for h in fault.hosts],
-            "links": [(visible(h), [visible(p) for p in ps]) for h, ps in fault.links.items()],
-            "aim": visible(fault.aim),
-            "params": visible(fault.params),
-            "asked": fault.asked,
-            "began": fault.began,
-            "undo_asked": fault.undo_asked,
-            "undone": fault.undone,
-            "lasted": fault.possible(end)[1] - fault.possible(end)[0] if fault.happened else None,
-            "outcome": fault.outcome,
-            "error": fault.error,
-            "evidence": [(visible(h), _cut(e)) for h, e in fault.evidence],
-            "undo_evidence": [(visible(h), _cut(e)) for h, e in fault.undo_evidence],
-            "packets": fault.packets,
-            "steps": fault.steps,
-        }
-        for fault in faults
-    ]
-    short = _shortened(rows, lambda row: row["outcome"] != "verified", lambda row: row["index"])
-    short["kinds"] = len({f.kind for f in faults if f.outcome == "verified"})
-    short["verified"] = sum(f.outcome == "verified" for f in faults)
-    short["failed"] = sum(f.outcome == "failed" for f in faults)
-    return short
-
-
-def _cut(text: str) -> str:
-    return text if len(text) <= 400 else text[:400] + " ..."
-
-
-def _shortened(rows: list[dict[str, Any]], worth: Any, place: Any) -> dict[str, Any]:
-    """At most ROWS_MAX rows, those that are worth most, in their order; and how many there are."""
-    kept = rows if len(rows) <= ROWS_MAX else sorted(sorted(rows, key=worth, reverse=True)[:ROWS_MAX], key=place)
-    return {"rows": kept, "all": len(rows)}
-
-
-def _median(numbers: list[int]) -> int:
-    return int(median(numbers)) if numbers else 0
-
-
-def _notes(found: _Collected, repaired: list[str], verdict: Judged) -> list[str]:
-    notes = [str(note) for note in [*(verdict.get("reasons") or []), *(verdict.get("notes") or [])]]
-    notes += [note for note in repaired if note not in notes]
-    if not found.complete and not verdict.get("reasons"):
-        notes.append("The history has no end: the controller died, or the run is still going on.")
-    if found.strings.full:
+def _notes(run: _Run, lanes: Lanes, verdict: Verdict) -> list[str]:
+    notes = [*verdict.reasons, *verdict.notes]
+    notes += [note for note in run.reader_notes if note not in notes]
+    if not verdict.reasons and not (run.timeline.end and run.timeline.end.complete):
+        notes.append("The history is incomplete: the run was killed, or it is still going on.")
+    if lanes.texts.full:
         notes.append("Some reasons and votes were left out to keep this file small; they are in the history.")
-    if found.evidence.full:
-        notes.append("Some evidence was left out to keep this file small; it is in the history, by op index.")
+    if lanes.evidence.full:
+        notes.append("Some evidence was left out to keep this file small; it is in the history.")
     return [visible(note) for note in notes]
 
 
-def _complaints(verdict: Judged) -> list[dict[str, Any]]:
-    """What the servers themselves reported as wrong; of a damaged verdict, nothing."""
-    try:
-        found = msgspec.convert(verdict.get("complaints", []), list[ReportedError])
-    except msgspec.ValidationError:
-        return []
-    return [
-        {
-            "signature": visible(one.signature),
-            "count": one.count,
-            "hosts": [visible(host) for host in one.hosts],
-            "time": one.time,
-            "first": one.first,
-            "line": visible(one.line),
-        }
-        for one in found[:ROWS_MAX]
-    ]
+# ---- what the script draws -----------------------------------------------------------------------------------------
 
 
-# ---- the timeline --------------------------------------------------------------------------------------------------
-
-
-def _data(
-    found: _Collected,
-    faults: list[FaultRow],
-    reigns: list[Reign],
-    gaps: list[tuple[int, int]],
-    violations: list[dict[str, Any]],
-    hosts: list[dict[str, str]],
-) -> dict[str, Any]:
-    """Times are whole microseconds; a host is its place in `hosts`."""
-    place = {host["name"]: i for i, host in enumerate(hosts)}
-    end = found.end
-    drawn = [f for f in faults if f.happened and f.asked is not None]
+def _data(run: _Run, lanes: Lanes, outages: Sequence[tuple[int, int]], violations: Sequence[Violation]) -> Row:
+    """Times are whole microseconds, and a host is the number of its lane."""
+    timeline = run.timeline
+    lane_of = {host: lane for lane, host in enumerate(run.hosts)}
+    leaderships = timeline.leaderships_of(timeline.group)
     return {
-        "end": end // US,
-        "hosts": [{"name": h["shown"], "sid": h["sid"], "role": h["role"], **_system(h)} for h in hosts],
-        "texts": found.strings.texts,
-        "evidence": found.evidence.texts,
-        "lanes": [lane.columns() for lane in found.lanes.values()],
-        "phases": [{"t": t // US, "name": name, "more": more} for t, name, more in found.phases],
+        "end": timeline.now // US,
+        "hosts": list(run.hosts.values()),
+        "texts": lanes.texts.texts,
+        "evidence": lanes.evidence.texts,
+        "lanes": lanes.columns,
+        "phases": [
+            {
+                "t": phase.time // US,
+                "name": phase.name,
+                "details": visible(", ".join(f"{name} {compact(value)}" for name, value in phase.details.items())),
+            }
+            for phase in timeline.phases
+        ],
         "faults": [
-            {
-                "id": visible(f.id),
-                "kind": visible(f.kind),
-                "group": f.group,
-                "what": visible(f.params),
-                "says": visible(f.says()),
-                "i": f.index,
-                "t": [(f.possible(end)[0] if t is None else t) // US for t in (f.asked, f.began)]
-                + [(end if t is None else t) // US for t in (f.undo_asked, f.undone)],
-                "hosts": [place[h] for h in _hit(f) if h in place],
-                "from": {str(place[h]): [visible(p) for p in ps] for h, ps in f.links.items() if h in place},
-            }
-            for f in drawn
+            fault_data(fault, timeline, lane_of)
+            for fault in timeline.faults.values()
+            if fault.happened and fault.requested is not None
         ],
-        "reigns": {
-            "e": [r.epoch for r in reigns],
-            "h": [place[r.host] for r in reigns],
-            "a": [r.since // US for r in reigns],
-            "b": [(end if r.until is None else r.until) // US for r in reigns],
+        "leaderships": {
+            "e": [leadership.epoch for leadership in leaderships],
+            "h": [lane_of[leadership.host] for leadership in leaderships],
+            "a": [leadership.since // US for leadership in leaderships],
+            "b": [timeline.until(leadership) // US for leadership in leaderships],
         },
-        "empty": [[a // US, b // US] for a, b in gaps],
+        "outages": [[since // US, until // US] for since, until in outages],
         "violations": [
-            {
-                "n": v["number"],
-                "t": v["time"] // US,
-                "a": None if v["since"] is None else v["since"] // US,
-                "b": None if v["since"] is None else v["until"] // US,
-                "lasts": SPANS.get(v["promise"], ("", ""))[0],
-                "promise": v["promise"],
-                "message": v["message"],
-                "op": v["ops"][0]["index"] if v["ops"] else 0,
-                **({"quorumless": v["servers"]} if v["promise"] == "stepping-down" else {}),
-            }
-            for v in violations
-            if v["time"] is not None
+            violation_data(number, violation)
+            for number, violation in enumerate(violations, 1)
+            if violation.group in (None, timeline.group)
         ],
-        "clients": found.clients.columns(),
+        "clients": run.clients.columns(),
+        "ops": run.lines.columns(),
     }
-
-
-def _hit(fault: FaultRow) -> list[str]:
-    """The hosts whose lanes a fault is drawn on: where it is in place, or whom its effects name."""
-    hit = dict.fromkeys(fault.hosts)
-    hit.update(dict.fromkeys(fault.links))
-    for effect in fault.effects:
-        for named in effect.values():
-            if isinstance(named, list | dict):
-                hit.update(dict.fromkeys(str(h) for h in named))
-    return list(hit)

@@ -1,16 +1,16 @@
 """Bundles JavaScript modules into one script, because a page that is opened from a file may not load any.
 
-    words.js    export const clock = (us) => `${us} µs`;
-    axis.js     import { clock } from './words.js';
-                export const label = () => clock(3);
+    formatting.js    export const timestamp = (us) => `${us} µs`;
+    axis.js     import { timestamp } from './formatting.js';
+                export const label = () => timestamp(3);
 
-    bundle      const words_js = (function words_js() {
-                const clock = (us) => `${us} µs`;
-                return { clock };
+    bundle      const formatting_js = (function formatting_js() {
+                const timestamp = (us) => `${us} µs`;
+                return { timestamp };
                 })();
                 const axis_js = (function axis_js() {
-                const { clock } = words_js;
-                const label = () => clock(3);
+                const { timestamp } = formatting_js;
+                const label = () => timestamp(3);
                 return { label };
                 })();
 
@@ -46,13 +46,13 @@ class BundleError(ValueError):
 def bundle(sources: Mapping[str, str], entry: str) -> str:
     """One script out of `entry` and every module that it imports, each after those that it needs.
 
-    `sources` maps a module's name, such as `words.js`, to its text.  Modules that nothing imports are left out.
+    `sources` maps a module's name, such as `formatting.js`, to its text.  Modules that nothing imports are left out.
 
-    Raises BundleError when modules import each other in a circle, a module or a name that is imported does not exist, a
+    Raises BundleError when modules import each other in a cycle, a module or a name that is imported does not exist, a
     name is exported or imported twice, or an import or export has a form that is not understood.
     """
     modules: dict[str, _Module] = {}
-    _follow(sources, entry, (), modules)
+    _add_module(sources, entry, (), modules)
     parts = ["'use strict';\n(() => {\n", *(module.wrapped() for module in modules.values()), "})();\n"]
     return "".join(parts)
 
@@ -65,38 +65,38 @@ class _Module:
         self.exports: set[str] = set()
         self.imports: list[tuple[str, list[str], int]] = []
         imported: set[str] = set()
-        for found in _EITHER.finditer(text):
-            line = text.count("\n", 0, found.start()) + 1
-            if module := _IMPORT.match(text, found.start()):
+        for match in _EITHER.finditer(text):
+            line = text.count("\n", 0, match.start()) + 1
+            if module := _IMPORT.match(text, match.start()):
                 names = [part for word in module[1].split(",") if (part := word.strip())]
-                for wanted in names:
-                    if not _NAME.fullmatch(wanted):
-                        raise BundleError(f"{name}:{line}: cannot import `{wanted}`: write its name alone")
-                    if wanted in imported:
-                        raise BundleError(f"{name}:{line}: imports `{wanted}` twice")
-                    imported.add(wanted)
+                for symbol in names:
+                    if not _NAME.fullmatch(symbol):
+                        raise BundleError(f"{name}:{line}: cannot import `{symbol}`: write its name alone")
+                    if symbol in imported:
+                        raise BundleError(f"{name}:{line}: imports `{symbol}` twice")
+                    imported.add(symbol)
                 self.imports.append((module[2], names, line))
-            elif declared := _EXPORT.match(text, found.start()):
+            elif declared := _EXPORT.match(text, match.start()):
                 if declared[1] in self.exports:
                     raise BundleError(f"{name}:{line}: exports `{declared[1]}` twice")
                 self.exports.add(declared[1])
             else:
                 raise BundleError(
-                    f"{name}:{line}: cannot bundle `{found[0]}`: "
+                    f"{name}:{line}: cannot bundle `{match[0]}`: "
                     "write import { a } from './module.js', or export const, function or class"
                 )
 
     def wrapped(self) -> str:
         """The module as a function that is called once, and a constant with what it exports."""
         body = _COMMENT.sub("", self.text)
-        body = _IMPORT.sub(lambda found: f"const {{{found[1]}}} = {_variable(found[2])};", body)
+        body = _IMPORT.sub(lambda match: f"const {{{match[1]}}} = {_variable(match[2])};", body)
         body = _EXPORT.sub("", body)
         variable = _variable(self.name)
         exports = f"{{ {', '.join(sorted(self.exports))} }}" if self.exports else "{}"
         return f"const {variable} = (function {variable}() {{\n{body.rstrip()}\nreturn {exports};\n}})();\n"
 
 
-def _follow(sources: Mapping[str, str], name: str, importers: tuple[str, ...], modules: dict[str, _Module]) -> None:
+def _add_module(sources: Mapping[str, str], name: str, importers: tuple[str, ...], modules: dict[str, _Module]) -> None:
     """Adds the module `name` to `modules`, after everything that it imports."""
     module = _Module(name, sources[name])
     path = (*importers, name)
@@ -104,13 +104,13 @@ def _follow(sources: Mapping[str, str], name: str, importers: tuple[str, ...], m
         if target not in sources:
             raise BundleError(f"{name}:{line}: imports {target}, which does not exist")
         if target in path:
-            circle = " → ".join((*path[path.index(target) :], target))
-            raise BundleError(f"{name}:{line}: imports in a circle: {circle}. Move what they share to its own module")
+            cycle = " → ".join((*path[path.index(target) :], target))
+            raise BundleError(f"{name}:{line}: imports in a cycle: {cycle}. Move what they share to its own module")
         if target not in modules:
-            _follow(sources, target, path, modules)
-        for wanted in names:
-            if wanted not in modules[target].exports:
-                raise BundleError(f"{name}:{line}: imports `{wanted}` from {target}, which does not export it")
+            _add_module(sources, target, path, modules)
+        for symbol in names:
+            if symbol not in modules[target].exports:
+                raise BundleError(f"{name}:{line}: imports `{symbol}` from {target}, which does not export it")
     modules[name] = module
 
 

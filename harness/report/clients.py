@@ -1,4 +1,4 @@
-"""What the ensemble's clients saw: writes acknowledged, failed, or of unknown fate, in all and over time."""
+"""What clients saw: how many requests were acknowledged, failed, or had an unknown outcome, in all and over time."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class ClientRows:
     def feed(self, op: Op) -> None:
         counts = self.counts.setdefault(op.f, Counter())
         if op.type == "invoke":
-            counts["asked"] += 1
+            counts["invoke"] += 1
             self._pending[op.process] = op.f
             return
         self._pending.pop(op.process, None)
@@ -48,15 +48,15 @@ class ClientRows:
         self._bins = bins
 
     def table(self) -> list[dict[str, Any]]:
-        """A row for each thing that clients did; an op that was never answered counts as unknown."""
-        never = Counter(self._pending.values())
+        """A row for each kind of request.  One that was never answered counts as unknown."""
+        unanswered = Counter(self._pending.values())
         return [
             {
                 "f": f,
-                "asked": counts["asked"],
+                "sent": counts["invoke"],
                 "ok": counts["ok"],
                 "fail": counts["fail"],
-                "unknown": counts["info"] + never[f],
+                "unknown": counts["info"] + unanswered[f],
             }
             for f, counts in sorted(self.counts.items())
         ]

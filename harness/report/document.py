@@ -1,8 +1,8 @@
 """A page that stands alone: one HTML file that needs nothing beside it, and asks the network for nothing.
 
 A template sets `tab_title` and includes `head.html`.  Its style is `report.css`, and then its own.  A browser runs and
-styles only the blocks whose hashes are in the head, so text that came from a host stays text even if a place were
-forgotten that ought to escape it.
+styles only the blocks whose hashes are in the head, so text that came from a host stays text even if a template
+forgets to escape it.
 """
 
 from __future__ import annotations

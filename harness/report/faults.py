@@ -1,193 +1,131 @@
-"""What went wrong on purpose: each fault from when it was asked for until it was verified to be over.
-
-A fault has four times.  It is *possible* from when its start was asked for, *certain* from when every host had verified
-it, certain no longer from when its end was asked for, and *over* from when that was verified.
-"""
+"""The faults of a run in the report: in words, as rows of a table, and as data for the timeline."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections.abc import Mapping
 from typing import Any
 
-from onethrone.checker.history import Op
-from onethrone.harness.report.formatting import compact, mapping, stat, texts, visible
+from onethrone.checker.plural import plural
+from onethrone.harness.common.timeline import InjectedFault, Timeline
+from onethrone.harness.report.formatting import US, compact, format_field, truncate, visible
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import describe_trigger, join_names
-from onethrone.nemesis.targets import TARGETS
-
-_KNOWN = {
-    "fault", "step", "hosts", "effects", "evidence", "began", "done", "time", "grudge", "links", "in_place_ms",
-    "trigger", "late_ms",
-}  # fmt: skip
 
 LINKS_NAMED_MAX = 5
-"""More hosts that do not hear are counted, not named."""
+"""Maximum number of hosts whose links a description lists.  Above that, it counts the links."""
+EVIDENCE_MAX = 400
+"""Maximum length of one host's evidence."""
 
-# How a kind that is not known here is drawn: by what the history says that it takes.
-_EFFECTS = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock"}
-
-
-@dataclass
-class FaultRow:
-    """One fault; times in nanoseconds of the run, None where it did not come so far."""
-
-    id: str
-    kind: str
-    index: int
-    hosts: list[str] = field(default_factory=list)
-    effects: list[dict[str, Any]] = field(default_factory=list)
-    links: dict[str, list[str]] = field(default_factory=dict)
-    aim: str = ""
-    """Shape and targets, in words: `isolate of n4 (leader)`."""
-    change: str = ""
-    """What happens to a clock: `jump`."""
-    targets: list[str] = field(default_factory=list)
-    params: str = ""
-    asked: int | None = None
-    began: int | None = None
-    undo_asked: int | None = None
-    undone: int | None = None
-    outcome: str = "unknown"
-    error: str = ""
-    evidence: list[tuple[str, str]] = field(default_factory=list)
-    undo_evidence: list[tuple[str, str]] = field(default_factory=list)
-    packets: int | None = None
-    """How many packets it hit, by the evidence of its end; None where no host counted any."""
-    steps: int = 0
-
-    @property
-    def group(self) -> str:
-        """cut, down, paused, clock, poor or other."""
-        if self.kind in KINDS:
-            return KINDS[self.kind].style
-        named = [_EFFECTS[name] for effect in self.effects for name in effect if name in _EFFECTS]
-        return named[0] if named else "other"
-
-    @property
-    def happened(self) -> bool:
-        """Whether it is to be drawn: what was refused never held."""
-        return self.outcome != "failed"
-
-    def possible(self, end: int) -> tuple[int, int]:
-        """From when to when it may have held, in a run that ended at `end`."""
-        start = next((t for t in (self.asked, self.began, self.undo_asked, self.undone) if t is not None), 0)
-        return start, end if self.undone is None else self.undone
-
-    def cut_off(self) -> str:
-        """`n3 is cut off from n1 and n2`, if the fault cuts all links between two sides and no others; or else ""."""
-        cut = {(host, peer) for host, peers in self.links.items() for peer in peers}
-        if self.group != "cut" or not cut:
-            return ""
-        many = max(self.links.values(), key=len)
-        few = self.links.get(many[0], [])
-        if cut != {link for a in few for b in many for link in ((a, b), (b, a))}:
-            return ""
-        return f"{join_names(few)} {'is' if len(few) == 1 else 'are'} cut off from {join_names(many)}"
-
-    def briefly(self) -> str:
-        """`kill of n1`, `clock jump of n2`, or `partition: n3 is cut off from n1 and n2`."""
-        return f"{self.kind}: {self.cut_off()}" if self.cut_off() else self.name()
-
-    def name(self) -> str:
-        """The kind of fault and its targets."""
-        return f"{self.kind} {self.change}".strip() + (f" of {join_names(self.targets)}" if self.targets else "")
-
-    def says(self) -> str:
-        """The fault in one line: `partition isolate of n4 (leader): n4 is cut off from n1 and n2`."""
-        how = "hears nothing from" if self.group == "cut" else "hears badly from"
-        links = [f"{host} {how} {' '.join(peers)}" for host, peers in self.links.items() if peers]
-        words = " ".join(filter(None, (self.kind, self.change, self.aim)))
-        if self.cut_off():
-            return f"{words}: {self.cut_off()}"
-        if len(links) > LINKS_NAMED_MAX:
-            return (
-                f"{words}: {sum(map(len, self.links.values()))} links {'cut' if self.group == 'cut' else 'disturbed'}"
-            )
-        return f"{words}: {', '.join(links)}" if links else words
-
-    def takes_down(self) -> list[str]:
-        """The hosts whose server it takes down."""
-        return [host for effect in self.effects for host in texts(effect.get("down"))]
+_STYLES = {"down": "down", "paused": "paused", "drops": "cut", "degraded": "poor", "clock": "clock"}
+"""The style for each effect, for kinds of fault that this version does not know."""
 
 
-class Faults:
-    """Collects the nemesis' ops into faults, in the order in which they were asked for."""
-
-    def __init__(self) -> None:
-        self.faults: dict[str, FaultRow] = {}
-
-    def feed(self, op: Op) -> None:
-        value = mapping(op.value)
-        name = str(value.get("fault") or f"{op.f} (op {op.index})")
-        fault = self.faults.get(name)
-        if fault is None:
-            fault = self.faults[name] = FaultRow(name, op.f, op.index)
-        step = value.get("step", "start")
-        if step == "arm":
-            self._arm(fault, op, value)
-        elif step == "start":
-            self._start(fault, op, value)
-        elif step == "stop":
-            self._stop(fault, op, value)
-        else:
-            fault.steps += op.type == "ok"
-
-    def _arm(self, fault: FaultRow, op: Op, value: dict[str, Any]) -> None:
-        """It waits for an event, and has not happened until that comes."""
-        fault.outcome = "failed"
-        fault.aim = f'waits for "{visible(str(mapping(value.get("when")).get("event")))}"'
-        fault.error = visible(op.error or "its event had not come when the history ended")
-
-    def _start(self, fault: FaultRow, op: Op, value: dict[str, Any]) -> None:
-        fault.hosts = texts(value.get("hosts")) or fault.hosts
-        if isinstance(value.get("effects"), list):
-            fault.effects = [mapping(effect) for effect in value["effects"]]
-        links = value.get("grudge") or value.get("links")
-        for effect in fault.effects:
-            links = links or effect.get("drops") or effect.get("degraded")
-        if isinstance(links, dict):
-            fault.links = {str(k): texts(v) for k, v in links.items()}
-        targets = texts(value.get("targets")) or fault.hosts
-        fault.targets, fault.change = targets, str(value.get("change") or fault.change)
-        shape, reason = value.get("shape"), value.get("reason")
-        fault.aim = " ".join(
-            [*([str(shape)] if isinstance(shape, str) else []), *(["of", *targets] if targets else [])]
-        ) + (_chosen(reason) if isinstance(reason, str) and reason else "")
-        params = {k: v for k, v in value.items() if k not in _KNOWN and k not in ("targets", "shape", "reason")}
-        fault.params = ", ".join(" ".join(stat(k, v)) for k, v in params.items() if v is not None)
-        fault.evidence = _by_host(value.get("evidence")) or fault.evidence
-        if isinstance(value.get("trigger"), dict):
-            fault.aim += f", {describe_trigger(value['trigger'], targets, value.get('late_ms'))}"
-            if op.type == "invoke":
-                fault.outcome, fault.error = "unknown", ""
-        if op.error:
-            fault.error = visible(op.error)
-        if op.type == "invoke":
-            fault.asked = op.time if fault.asked is None else fault.asked
-        elif op.type == "ok":
-            fault.began = op.time
-            if fault.evidence:
-                fault.outcome = "verified"
-        elif op.type == "fail":
-            fault.outcome = "failed"
-
-    def _stop(self, fault: FaultRow, op: Op, value: dict[str, Any]) -> None:
-        fault.undo_evidence = _by_host(value.get("evidence")) or fault.undo_evidence
-        counted = [mapping(shown).get("packets") for shown in mapping(value.get("evidence")).values()]
-        hit = [packets for packets in counted if isinstance(packets, int)]
-        fault.packets = sum(hit, fault.packets or 0) if hit else fault.packets
-        if op.error:
-            fault.error = visible(op.error)
-        if op.type == "invoke":
-            fault.undo_asked = op.time if fault.undo_asked is None else fault.undo_asked
-        elif op.type == "ok":
-            fault.undone = op.time
+def style(fault: InjectedFault) -> str:
+    """How the fault is drawn: "cut", "down", "paused", "clock", "poor" or "other"."""
+    if fault.kind in KINDS:
+        return KINDS[fault.kind].style
+    return next((_STYLES[name] for effect in fault.effects for name in effect if name in _STYLES), "other")
 
 
-def _chosen(reason: str) -> str:
-    """Why the targets were chosen: the word that the fault was aimed by, or a phrase if that word fitted nobody."""
-    return f" ({reason})" if reason in TARGETS else f", aimed at {reason}"
+def cut_off(fault: InjectedFault) -> str:
+    """`n3 is cut off from n1 and n2`, if the fault cuts all links between two sides and no others; else empty."""
+    links = {(host, peer) for host, peers in fault.links.items() for peer in peers}
+    if style(fault) != "cut" or not links:
+        return ""
+    larger = max(fault.links.values(), key=len)
+    smaller = fault.links.get(larger[0], [])
+    if links != {link for a in smaller for b in larger for link in ((a, b), (b, a))}:
+        return ""
+    return f"{join_names(smaller)} {'is' if len(smaller) == 1 else 'are'} cut off from {join_names(larger)}"
 
 
-def _by_host(evidence: Any) -> list[tuple[str, str]]:
-    return [(str(host), compact(shown)) for host, shown in sorted(mapping(evidence).items())]
+def fault_name(fault: InjectedFault) -> str:
+    """The kind of fault and its targets: `kill of n1`, `clock jump of n2`."""
+    return _kind(fault) + (f" of {join_names(fault.targets)}" if fault.targets else "")
+
+
+def summarize_fault(fault: InjectedFault) -> str:
+    """The name of the fault, or else `partition: n3 is cut off from n1 and n2`."""
+    return f"{fault.kind}: {cut_off(fault)}" if cut_off(fault) else fault_name(fault)
+
+
+def describe_fault(fault: InjectedFault) -> str:
+    """The fault in one line: `partition isolate of n4 (target: leader): n4 is cut off from n1 and n2`."""
+    name, is_cut = f"{_kind(fault)} {_aim(fault)}".strip(), style(fault) == "cut"
+    verb = "receives nothing from" if is_cut else "has a degraded link from"
+    links = [f"{host} {verb} {join_names(peers)}" for host, peers in fault.links.items() if peers]
+    if cut_off(fault):
+        return f"{name}: {cut_off(fault)}"
+    if len(links) > LINKS_NAMED_MAX:
+        return f"{name}: {plural(sum(map(len, fault.links.values())), 'link')} {'cut' if is_cut else 'degraded'}"
+    return f"{name}: {'; '.join(links)}" if links else name
+
+
+def fault_row(fault: InjectedFault) -> dict[str, Any]:
+    """A row of the table of faults."""
+    armed = fault.outcome == "armed"
+    return {
+        "id": visible(fault.id),
+        "kind": visible(fault.kind),
+        "style": style(fault),
+        "index": fault.op,
+        "hosts": [visible(host) for host in fault.hosts],
+        "links": [(visible(host), [visible(peer) for peer in peers]) for host, peers in fault.links.items()],
+        "aim": visible(_aim(fault)),
+        "parameters": _parameters(fault),
+        "requested": fault.requested,
+        "started": fault.started,
+        "stop_requested": fault.stop_requested,
+        "stopped": fault.stopped,
+        "outcome": "failed" if armed else fault.outcome,
+        "error": visible(fault.error or ("its event did not occur before the history ended" if armed else "")),
+        "evidence": _evidence(fault.evidence),
+        "stop_evidence": _evidence(fault.stop_evidence),
+        "packets": fault.packets,
+        "changes": fault.changes,
+    }
+
+
+def fault_data(fault: InjectedFault, timeline: Timeline, lane_of: Mapping[str, int]) -> dict[str, Any]:
+    """What the timeline draws of a fault.  `t` has its four times in microseconds, and hosts are numbers of lanes."""
+    starts = [fault.since if time is None else time for time in (fault.requested, fault.started)]
+    stops = [timeline.now if time is None else time for time in (fault.stop_requested, fault.stopped)]
+    links = {host: peers for host, peers in fault.links.items() if host in lane_of}
+    return {
+        "id": visible(fault.id),
+        "kind": visible(fault.kind),
+        "style": style(fault),
+        "parameters": _parameters(fault),
+        "description": visible(describe_fault(fault)),
+        "i": fault.op,
+        "t": [time // US for time in starts + stops],
+        "hosts": [lane_of[host] for host in _affected_hosts(fault) if host in lane_of],
+        "from": {str(lane_of[host]): [visible(peer) for peer in peers] for host, peers in links.items()},
+    }
+
+
+def _kind(fault: InjectedFault) -> str:
+    return f"{fault.kind} {fault.parameters.get('change') or ''}".strip()
+
+
+def _aim(fault: InjectedFault) -> str:
+    """Shape, targets and trigger: `isolate of n4 (target: leader)`."""
+    if fault.outcome == "armed":
+        return f'waits for "{fault.awaits}"'
+    parts = [fault.shape, " ".join(["of", *fault.targets]) if fault.targets else ""]
+    aim = " ".join(filter(None, [*parts, f"(target: {fault.aimed_at})" if fault.aimed_at else ""]))
+    return f"{aim}, {describe_trigger(fault.trigger, fault.targets, fault.late_ms)}" if fault.trigger else aim
+
+
+def _parameters(fault: InjectedFault) -> str:
+    return ", ".join(" ".join(format_field(*field)) for field in fault.parameters.items() if field[1] is not None)
+
+
+def _evidence(by_host: Mapping[str, Any]) -> list[tuple[str, str]]:
+    return [(visible(host), truncate(compact(by_host[host]), EVIDENCE_MAX)) for host in sorted(by_host)]
+
+
+def _affected_hosts(fault: InjectedFault) -> list[str]:
+    """The hosts that the fault was injected on, and those that its effects name."""
+    in_effects = [hosts for effect in fault.effects for hosts in effect.values() if isinstance(hosts, list | dict)]
+    return list(dict.fromkeys(str(host) for hosts in (fault.hosts, fault.links, *in_effects) for host in hosts))

@@ -1,51 +1,52 @@
-"""The lines of the history that the page can show: all of a short run's, of a long one those that matter.
+"""The lines of the history that the page includes: all of a short run's, and the important ones of a long run's.
 
-Kept are, in this order and as far as there is room: what lies around each op that proves a violation; what the nemesis
-and the controller said, and what made somebody an established leader; and everything else, if all of it fits.
+There is a budget for each of three ranks: the lines around each op that proves a violation; faults, phases and the
+reports of established leaders; and everything else, if all of it fits.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from onethrone.checker.history import Op, encode
-from onethrone.harness.report.formatting import column, mapping, visible
+from onethrone.harness.report.columns import column
+from onethrone.harness.report.formatting import as_dict, truncate, visible
 
+CONTEXT_OPS = 12
+"""Number of ops that are included before and after each proof."""
 LINE_MAX = 6_000
-"""Characters of a line; the rest of it is in the history."""
+"""Maximum length of a line."""
+CUT_SHORT = " ... (the rest is in the history)"
 PROOF_BYTES_MAX = 800_000
-MARKS_BYTES_MAX = 300_000
+IMPORTANT_BYTES_MAX = 300_000
 REST_BYTES_MAX = 800_000
 
+_PROOF, _IMPORTANT, _REST = range(3)
 
-class Lines:
-    """Feed it every op."""
 
-    def __init__(self, wanted: set[int]) -> None:
-        self._wanted = wanted
-        self._rooms = [PROOF_BYTES_MAX, MARKS_BYTES_MAX, REST_BYTES_MAX]
-        self._kept: tuple[dict[int, str], ...] = ({}, {}, {})
-        self.all_kept = True
+class HistoryLines:
+    """Feed it every op.  `proofs` has the indexes of the ops that prove a violation."""
+
+    def __init__(self, proofs: Iterable[int]) -> None:
+        self._near_proofs = {proof + offset for proof in proofs for offset in range(-CONTEXT_OPS, CONTEXT_OPS + 1)}
+        self._free_bytes = [PROOF_BYTES_MAX, IMPORTANT_BYTES_MAX, REST_BYTES_MAX]
+        self._lines: tuple[dict[int, str], ...] = ({}, {}, {})
 
     def feed(self, op: Op) -> None:
-        rank = 0 if op.index in self._wanted else 1 if _is_mark(op) else 2
-        if self._rooms[rank] <= 0:
+        rank = _PROOF if op.index in self._near_proofs else _IMPORTANT if _is_important(op) else _REST
+        if self._free_bytes[rank] <= 0:
             return
-        line = encode(op).decode().rstrip("\n")
-        if len(line) > LINE_MAX:
-            line = line[:LINE_MAX] + " ... (the rest is in the history)"
-        self._kept[rank][op.index] = line
-        self._rooms[rank] -= len(line)
-        if self._rooms[rank] <= 0:
-            self.all_kept = False
-            if rank == 2:
-                self._kept[2].clear()  # a part of everything would be its beginning only
+        line = self._lines[rank][op.index] = truncate(encode(op).decode().rstrip("\n"), LINE_MAX, CUT_SHORT)
+        self._free_bytes[rank] -= len(line)
+        if rank == _REST and self._free_bytes[rank] <= 0:
+            self._lines[rank].clear()  # the beginning alone would be of little use
 
     def columns(self) -> dict[str, Any]:
-        lines = {index: line for kept in self._kept for index, line in kept.items()}
-        order = sorted(lines)
-        return {"i": column(order), "x": [visible(lines[index]) for index in order], "all": self.all_kept}
+        lines = {index: line for of_rank in self._lines for index, line in of_rank.items()}
+        indexes = sorted(lines)
+        return {"i": column(indexes), "x": [visible(lines[i]) for i in indexes], "all": min(self._free_bytes) > 0}
 
 
-def _is_mark(op: Op) -> bool:
-    return op.process in ("nemesis", "controller") or (op.f == "state" and bool(mapping(op.value).get("established")))
+def _is_important(op: Op) -> bool:
+    return op.process in ("nemesis", "controller") or (op.f == "state" and bool(as_dict(op.value).get("established")))

@@ -1,6 +1,6 @@
 """A run as Markdown, to be pasted into an issue: what broke, when, on which servers, why, and how to see it again.
 
-Whatever came from a host is text there: it makes no heading, no link, and calls nobody by `@name`.
+Text from hosts is escaped: it makes no heading and no link, and mentions nobody by `@name`.
 """
 
 from __future__ import annotations
@@ -13,35 +13,34 @@ from typing import Any
 
 import msgspec
 
-from onethrone.checker.catalog import rank
 from onethrone.checker.history import read
 from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
 from onethrone.harness.common.rerun import rerun_command
-from onethrone.harness.report.formatting import mapping, visible
+from onethrone.harness.report.formatting import as_dict, visible
 from onethrone.harness.report.narrative import story
-from onethrone.harness.report.page import began
-from onethrone.harness.report.violations import PROMISES
+from onethrone.harness.report.page import start_time
+from onethrone.harness.report.violations import PROMISES, ranked_violations
 from onethrone.harness.results import archive, version
 from onethrone.nemesis.formatting import join_names
 
 PROOFS_MAX = 10
 """Maximum number of ops that are quoted."""
 LINE_MAX = 1000
-"""Maximum length of each."""
+"""Maximum length of a quoted op."""
 
 
 def run_markdown(path: Path, verdict: Verdict) -> str:
     """The Markdown of a run's folder, or of a bare history.  Raises HistoryError."""
-    broken = min(verdict.violations, key=lambda found: (rank(found.promise), found.time), default=None)
-    run, proofs = _quoted(path, broken.ops if broken else ())
+    violation = next(iter(ranked_violations(verdict)), None)
+    run, proofs = _quoted(path, violation.ops if violation else ())
     parts = [
-        f"## {text(broken.promise)} broken: {text(broken.message)}" if broken else f"## {text(verdict.summary)}",
-        _table([*_about(broken), *_of_the_run(path, verdict, run)]),
+        f"## {text(violation.promise)} broken: {text(violation.message)}" if violation else f"## {text(verdict.summary)}",
+        _table([*_violation_facts(violation), *_run_facts(path, verdict, run)]),
     ]
-    if broken is not None:
-        parts.append(f"**What happened:** {text(story(read(path), verdict, broken.promise))}")
-        others = [f"{name} ({_times(verdict, name)})" for name in verdict.broken if name != broken.promise]
+    if violation is not None:
+        parts.append(f"**What happened:** {text(story(read(path), verdict, violation.promise))}")
+        others = [f"{name} ({_how_often(verdict, name)})" for name in verdict.broken if name != violation.promise]
         parts += [f"**Also broken:** {text(join_names(others))}."] if others else []
     elif verdict.reasons:
         parts.append("\n".join(f"- {text(reason)}" for reason in verdict.reasons))
@@ -52,7 +51,7 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
 
 
 def again(path: Path) -> str:
-    """How to run it again, and how to pack it for whoever has no copy."""
+    """How to run it again, and how to pack it for somebody who has no copy."""
     if not path.is_dir():
         return f"**See it again:**\n\n{fenced([f'$ {rerun_command(path)}'], 'console')}"
     folder = path.resolve()
@@ -63,47 +62,47 @@ def again(path: Path) -> str:
     )
 
 
-def _about(broken: Violation | None) -> list[tuple[str, str]]:
-    if broken is None:
+def _violation_facts(violation: Violation | None) -> list[tuple[str, str]]:
+    if violation is None:
         return []
-    faults = [f"{fault['f']} of {join_names([str(host) for host in fault['hosts']])}" for fault in broken.faults]
+    faults = [f"{fault['f']} of {join_names([str(host) for host in fault['hosts']])}" for fault in violation.faults]
     return [
-        ("Promise", PROMISES.get(broken.promise, "")),
-        ("When", f"{broken.time / 1e9:.3f} s after the run began"),
-        ("Servers", join_names(broken.servers)),
+        ("Promise", PROMISES.get(violation.promise, "")),
+        ("When", f"{violation.time / 1e9:.3f} s after the run began"),
+        ("Servers", join_names(violation.servers)),
         *([("Faults then", "; ".join(faults))] if faults else []),
     ]
 
 
-def _of_the_run(path: Path, verdict: Verdict, run: dict[str, Any]) -> list[tuple[str, str]]:
-    settings = [f"{name} {value}" for name, value in mapping(run.get("settings")).items()]
+def _run_facts(path: Path, verdict: Verdict, run: dict[str, Any]) -> list[tuple[str, str]]:
+    settings = [f"{name} {value}" for name, value in as_dict(run.get("settings")).items()]
     bug = f", with the planted bug {run['bug']}" if run.get("bug") else ""
     where = " in the simulator" if run.get("simulated") else ""
-    since = "" if run.get("simulated") else began(path)
+    started = "" if run.get("simulated") else start_time(path)
     return [
         ("System", f"{verdict.run.get('system')}{bug}"),
         *([("Settings", ", ".join(settings))] if settings else []),
-        ("Run", f"{len(mapping(run.get('ensemble')))} servers, seed {verdict.run.get('seed')}{where}"),
-        *([("Began", since)] if since else []),
+        ("Run", f"{len(as_dict(run.get('ensemble')))} servers, seed {verdict.run.get('seed')}{where}"),
+        *([("Started", started)] if started else []),
         ("Judged by", f"Onethrone {version.full()}"),
     ]
 
 
 def _quoted(path: Path, indexes: Sequence[int]) -> tuple[dict[str, Any], list[str]]:
-    """What the history's first op says of the run, and the lines of these ops."""
-    wanted, run, lines = set(indexes[:PROOFS_MAX]), {}, []
+    """The value of the history's first op, and the lines of these ops."""
+    quoted, run, lines = set(indexes[:PROOFS_MAX]), {}, []
     for op in read(path):
         if op.index == 0:
-            run = mapping(op.value)
-        if op.index in wanted:
+            run = as_dict(op.value)
+        if op.index in quoted:
             line = msgspec.json.encode(op).decode()
             lines.append(line if len(line) <= LINE_MAX else f"{line[:LINE_MAX]} ...")
-        if len(lines) == len(wanted):
+        if len(lines) == len(quoted):
             break
     return run, lines
 
 
-def _times(verdict: Verdict, promise: str) -> str:
+def _how_often(verdict: Verdict, promise: str) -> str:
     count = next(result.violation_count for result in verdict.results if result.name == promise)
     return "once" if count == 1 else f"{count} times"
 
@@ -111,18 +110,18 @@ def _times(verdict: Verdict, promise: str) -> str:
 # ---- Markdown --------------------------------------------------------------------------------------------------------
 
 
-def text(words: str) -> str:
-    """Words that mean nothing but themselves, wherever they come from."""
-    plain = re.sub(r"([\\`*\[\]<>|~#&$]|(?<!\w)_|_(?!\w))", r"\\\1", " ".join(visible(words).split()))
+def text(raw: str) -> str:
+    """Text in which nothing is markup."""
+    plain = re.sub(r"([\\`*\[\]<>|~#&$]|(?<!\w)_|_(?!\w))", r"\\\1", " ".join(visible(raw).split()))
     return re.sub(r"(@|#)(?=\w)", "\\1\u2060", plain)  # a word joiner, or the tracker would make a link of it
 
 
 def fenced(lines: Iterable[str], language: str) -> str:
-    """A block of code, which ends where its lines do."""
+    """A block of code that none of its lines can close."""
     block = "\n".join(map(visible, lines))
     fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`+", block)), 3)
     return f"{fence}{language}\n{block}\n{fence}"
 
 
 def _table(rows: Iterable[tuple[str, str]]) -> str:
-    return "\n".join(["| | |", "|---|---|", *(f"| {name} | {text(said)} |" for name, said in rows)])
+    return "\n".join(["| | |", "|---|---|", *(f"| {name} | {text(value)} |" for name, value in rows)])

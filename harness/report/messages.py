@@ -2,11 +2,12 @@
 
     all messages around a violation  >  those of elections, anywhere  >  the beginning of everything else
 
-Of a violation that has a span (liveness), `undelivered` lists what did not get through in it: messages that never
-arrived, and connections that were refused or not made in time.
+For a violation with a span, `undelivered` lists what did not get through in it: messages that never arrived, and
+connections that were refused or timed out.
 
-Columns, for the page: `s` sent and `w` how long it took, in microseconds (-1: it never arrived), `f` from and `o` to,
-hosts by their places, `k` the place of what it says in `said`: [kind, text, label].
+The columns for the page: `s` is when a message was sent, and `w` how long it took, in microseconds (-1: it never
+arrived).  `f` and `o` are the lanes of its sender and its receiver, and `k` is its index in `contents`, whose entries
+are [kind, text, label].
 """
 
 from __future__ import annotations
@@ -18,74 +19,73 @@ from typing import Any, NamedTuple
 from onethrone.harness import UsageError
 from onethrone.harness.replay.messages import Exchange, exchange
 from onethrone.harness.replay.server import JOURNAL
-from onethrone.harness.report.formatting import Strings, column, visible
+from onethrone.harness.report.columns import StringTable, column
+from onethrone.harness.report.formatting import US, visible
 
 MESSAGES_MAX = 30_000
 AROUND_NS = 3_000_000_000
-"""Nanoseconds before and after a violation within which every message is wanted."""
+"""Nanoseconds before and after a violation within which every message is included."""
 UNDELIVERED_MAX = 20
 """Maximum number of rows of what did not get through in the span of a violation."""
 ROUTINE = ("PING", "PROPOSAL", "ACK", "COMMIT", "INFORM", "REQUEST", "SYNC", "REVALIDATE")
-"""What an ensemble says while nothing happens."""
+"""The kinds of message that servers send while nothing is wrong."""
 NO_JOURNALS = (
-    "The messages between servers come from the servers' journals, and there are none: another system than Onethrone's "
-    "own server keeps no journal, and a bare history is without its run's folder."
+    "This run has no record of messages. Only Onethrone's own server records them, in a journal in the run's folder."
 )
-US = 1_000
-_SAID_BYTES_MAX = 800_000
+_CONTENT_BYTES_MAX = 800_000
 
 
 Span = tuple[int, int]
 """From when to when, in nanoseconds of the run."""
 
 
-class Exchanged(NamedTuple):
+class Messages(NamedTuple):
     """The messages of a run, as the page gets them."""
 
     columns: dict[str, Any]
-    """Without journals there are no messages, and `why` in it says so."""
+    """If there are no messages, its `why` says why."""
     notes: list[str]
-    found: Exchange | None
-    """None: no message is known."""
+    exchange: Exchange | None
+    """All messages; None if there is no record of them."""
 
 
-def exchanged(folder: Path | None, hosts: list[str], violations: list[Span]) -> Exchanged:
+def read_messages(folder: Path | None, hosts: list[str], violations: list[Span]) -> Messages:
     """The messages of the run in `folder`.  `violations`: the span of each, or its instant twice."""
     if folder is None or next(folder.glob(f"*/{JOURNAL}"), None) is None:
-        return Exchanged(columns(Exchange([]), hosts, []) | {"why": NO_JOURNALS}, [], None)
+        return Messages(columns(Exchange([]), hosts, []) | {"why": NO_JOURNALS}, [], None)
     try:
-        found = exchange(folder)
+        traffic = exchange(folder)
     except (UsageError, OSError) as error:
-        return Exchanged(columns(Exchange([]), hosts, []) | {"why": visible(_plainly(error))}, [], None)
-    notes = [f"Messages: {note}." for note in found.notes]
-    chosen = _chosen(found, violations)
-    if len(chosen) < len(found):
+        return Messages(columns(Exchange([]), hosts, []) | {"why": visible(_without_path(error))}, [], None)
+    notes = [f"Messages: {note}." for note in traffic.notes]
+    chosen = _choose(traffic, violations)
+    if len(chosen) < len(traffic):
         notes.append(
-            f"Messages: {len(chosen)} of {len(found)} are in this page; all of those within 3 s of a violation come "
+            f"Messages: this page has {len(chosen)} of {len(traffic)}; those within 3 s of a violation come "
             "first, then those of elections."
         )
-    return Exchanged(columns(found, hosts, chosen), notes, found)
+    return Messages(columns(traffic, hosts, chosen), notes, traffic)
 
 
-def undelivered(found: Exchange, span: Span, who: Collection[str] = ()) -> dict[str, Any]:
-    """What did not get through from the beginning to the end of a span, from or to the servers `who` (or any).
+def undelivered(traffic: Exchange, span: Span, servers: Collection[str] = ()) -> dict[str, Any]:
+    """What did not get through from the beginning to the end of a span, from or to these servers (default: any).
 
-    `sent`, `lost` and `refused` count messages, those of them that never arrived, and dials that failed.  `rows` have
+    `sent`, `lost` and `refused` count messages, those of them that never arrived, and failed attempts to connect.  `rows` have
     the same kind of loss on the same link together: elections first, then the most frequent; at most UNDELIVERED_MAX.
     """
     since, until = span
-    hosts = set(who or found.hosts)
-    sent = [m for m in found.within(since, until) if m.sent_ns >= since and hosts & {m.sender, m.receiver}]
+    hosts = set(servers or traffic.hosts)
+    sent = [m for m in traffic.within(since, until) if m.sent_ns >= since and hosts & {m.sender, m.receiver}]
     rows: dict[tuple[bool, str, str, str], list[int]] = {}
     for message in sent:
         if message.received_ns is None:
             key = (message.kind in ROUTINE, message.kind, message.sender, message.receiver)
             rows.setdefault(key, []).append(message.sent_ns)
     lost = sum(map(len, rows.values()))
-    for refusal in found.refusals:
+    for refusal in traffic.refusals:
         if since <= refusal.at_ns <= until and hosts & {refusal.sender, refusal.receiver}:
-            what = f"connection to its {refusal.port} port: {refusal.reason}"
-            rows.setdefault((False, what, refusal.sender, refusal.receiver), []).append(refusal.at_ns)
+            kind = f"connection to its {refusal.port} port: {refusal.reason}"
+            rows.setdefault((False, kind, refusal.sender, refusal.receiver), []).append(refusal.at_ns)
     order = sorted(rows.items(), key=lambda row: (row[0][0], -len(row[1]), row[0]))
     return {
         "sent": len(sent),
@@ -93,29 +93,29 @@ def undelivered(found: Exchange, span: Span, who: Collection[str] = ()) -> dict[
         "refused": sum(map(len, rows.values())) - lost,
         "rows": [
             {
-                "what": visible(what),
+                "kind": visible(kind),
                 "from": visible(a),
                 "to": visible(b),
                 "count": len(times),
                 "first": min(times),
                 "last": max(times),
             }
-            for (_, what, a, b), times in order[:UNDELIVERED_MAX]
+            for (_, kind, a, b), times in order[:UNDELIVERED_MAX]
         ],
         "more": len(order) - len(order[:UNDELIVERED_MAX]),
     }
 
 
-def _plainly(error: UsageError | OSError) -> str:
-    """Without the folder's path, which means nothing in another place."""
+def _without_path(error: UsageError | OSError) -> str:
+    """Without the folder's path, which means nothing on another machine."""
     text = ". ".join(filter(None, (error.message, error.remedy))) if isinstance(error, UsageError) else str(error)
     return text[:1].upper() + text[1:]
 
 
-def _chosen(found: Exchange, violations: list[Span]) -> list[int]:
-    """Places of rows, in order."""
-    if len(found.rows) <= MESSAGES_MAX:
-        return list(range(len(found.rows)))
+def _choose(traffic: Exchange, violations: list[Span]) -> list[int]:
+    """The indexes of the rows that the page includes, in order."""
+    if len(traffic.rows) <= MESSAGES_MAX:
+        return list(range(len(traffic.rows)))
     windows: list[list[int]] = []
     for since, until in sorted(violations):
         if windows and since - AROUND_NS <= windows[-1][1]:
@@ -123,37 +123,37 @@ def _chosen(found: Exchange, violations: list[Span]) -> list[int]:
         else:
             windows.append([since - AROUND_NS, until + AROUND_NS])
     ranks: tuple[list[int], ...] = ([], [], [])
-    routine = {place for place, (kind, _, _) in enumerate(found.descriptions) if kind in ROUTINE}
+    routine = {index for index, (kind, _, _) in enumerate(traffic.descriptions) if kind in ROUTINE}
     window = 0
-    for place, row in enumerate(found.rows):
+    for index, row in enumerate(traffic.rows):
         while window < len(windows) and windows[window][1] < row[0]:
             window += 1
         near = window < len(windows) and windows[window][0] <= row[0]
-        ranks[0 if near else 2 if row[4] in routine else 1].append(place)
+        ranks[0 if near else 2 if row[4] in routine else 1].append(index)
     return sorted((ranks[0] + ranks[1] + ranks[2])[:MESSAGES_MAX])
 
 
-def columns(found: Exchange, hosts: list[str], chosen: list[int]) -> dict[str, Any]:
-    """The chosen rows of `found`, for a page whose hosts are these."""
-    place = {host: n for n, host in enumerate(hosts)}
-    theirs = [place.get(host, -1) for host in found.hosts]
-    rows = [found.rows[n] for n in chosen]
-    rows = [row for row in rows if theirs[row[2]] >= 0 and theirs[row[3]] >= 0]
-    said: list[list[str]] = []
-    places: dict[int, int] = {}
-    room = Strings(_SAID_BYTES_MAX)
+def columns(traffic: Exchange, hosts: list[str], chosen: list[int]) -> dict[str, Any]:
+    """The columns of the chosen rows, for a page with a lane for each of these hosts."""
+    lane_of = {host: lane for lane, host in enumerate(hosts)}
+    lanes = [lane_of.get(host, -1) for host in traffic.hosts]
+    rows = [traffic.rows[n] for n in chosen]
+    rows = [row for row in rows if lanes[row[2]] >= 0 and lanes[row[3]] >= 0]
+    contents: list[list[str]] = []
+    indexes: dict[int, int] = {}
+    budget = StringTable(_CONTENT_BYTES_MAX)
     for row in rows:
-        if row[4] not in places:
-            kind, text, label = found.descriptions[row[4]]
-            text = text if room.add(text) >= 0 else label
-            places[row[4]] = len(said)
-            said.append([kind, visible(text), visible(label)])
+        if row[4] not in indexes:
+            kind, text, label = traffic.descriptions[row[4]]
+            text = text if budget.add(text) >= 0 else label
+            indexes[row[4]] = len(contents)
+            contents.append([kind, visible(text), visible(label)])
     return {
         "s": column(row[0] // US for row in rows),
         "w": column(-1 if row[1] < 0 else row[1] // US - row[0] // US for row in rows),
-        "f": column(theirs[row[2]] for row in rows),
-        "o": column(theirs[row[3]] for row in rows),
-        "k": column(places[row[4]] for row in rows),
-        "said": said,
-        "why": "" if rows else "No message between two servers with a journal.",
+        "f": column(lanes[row[2]] for row in rows),
+        "o": column(lanes[row[3]] for row in rows),
+        "k": column(indexes[row[4]] for row in rows),
+        "contents": contents,
+        "why": "" if rows else "The journals have no message between two servers.",
     }

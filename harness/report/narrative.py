@@ -1,9 +1,9 @@
-"""What happened in a run, in one paragraph: who led, what went wrong, and how the promise broke.
+"""What happened in a run, in one paragraph: who led, which faults were injected, and how the promise broke.
 
-    n3 leads epoch 1; n3 is cut off from n1 and n2; n2 leads epoch 2; n3 still leads epoch 1 without a quorum, ...
+    n3 leads epoch 1; n3 is cut off from n1 and n2; n2 leads epoch 2; and stepping-down is broken: ...
 
-It is told from the history alone, in the order of time, up to the first violation of the promise.  In a run with
-many groups, it names only the leaders of the group that broke the promise.
+The paragraph follows the run's timeline up to the first violation of the promise.  In a run with many groups, it names
+only the leaders of the group that broke the promise.
 """
 
 from __future__ import annotations
@@ -13,95 +13,92 @@ from typing import Any
 
 from onethrone.checker.history import Op, ordered
 from onethrone.checker.plural import plural
-from onethrone.checker.results import Violation
 from onethrone.checker.verdict import Verdict
+from onethrone.harness.common.timeline import (
+    PHASE_NAMES,
+    Event,
+    FaultStep,
+    LeadershipEnd,
+    LeadershipStart,
+    PhaseStart,
+    Timeline,
+)
+from onethrone.harness.report.formatting import as_dict
 from onethrone.nemesis.faults import KINDS
 from onethrone.nemesis.formatting import describe_trigger, join_names
 
-TOLD_MAX = 40
-"""A longer story is told by its beginning and its end."""
+CLAUSES_MAX = 40
+"""Maximum number of events in a story.  A longer one keeps its beginning and its end."""
+
+_STEP_OUTCOMES = {"invoke": "requested", "ok": "done", "fail": "refused", "info": "in doubt"}
 
 
 def story(ops: Iterable[Op], verdict: Verdict, promise: str) -> str:
-    """The paragraph.  Without a violation of the promise, the story of the whole run."""
-    violation = first_violation(verdict, promise)
-    group = violation.group if violation is not None else None
-    told: list[str] = []
-    leads: dict[str, int] = {}
+    """The paragraph.  If the promise was not violated, it covers the whole run."""
+    violation = next((violation for violation in verdict.violations if violation.promise == promise), None)
+    group = violation.group if violation else None
+    timeline, clauses = Timeline(group), []
     for op in ordered(ops):
         if violation is not None and op.time > violation.time:
             break
-        value = op.value if isinstance(op.value, dict) else {}
-        if op.process == "nemesis" and op.type == "ok" and value.get("step") != "arm":
-            told.append(fault_in_words(op.f, value))
-        elif op.f == "phase" and value.get("phase") in ("everyone", "all"):  # "all" in histories of 0.1
-            told.append("everything is healed")
-        elif isinstance(op.process, str) and (op.f == "stopped" or (op.f == "state" and value.get("group") == group)):
-            told += _throne(op, value, leads)
-    if len(told) > TOLD_MAX:
-        told = [*told[: TOLD_MAX // 2], f"({plural(len(told) - TOLD_MAX, 'more event')})", *told[-TOLD_MAX // 2 :]]
-    if violation is None:
-        return "; ".join(told) + "." if told else "Nothing happened."
-    told.append(f"and {promise} is broken: {violation.message}")
-    return "; ".join(told) + "."
+        clauses += [clause for event in timeline.feed(op) if (clause := _clause(event, op, group))]
+    if len(clauses) > CLAUSES_MAX:
+        clauses[CLAUSES_MAX // 2 : -CLAUSES_MAX // 2] = [f"({plural(len(clauses) - CLAUSES_MAX, 'more event')})"]
+    if violation is not None:
+        clauses.append(f"and {promise} is broken: {violation.message}")
+    return "; ".join(clauses) + "." if clauses else "Nothing happened."
+
+
+def _clause(event: Event, op: Op, group: str | None) -> str:
+    match event:
+        case FaultStep(fault, step, "ok") if step != "arm":
+            return _describe_step(fault.kind, op.value)
+        case PhaseStart("everyone"):
+            return "everything is healed"
+        case LeadershipStart(leadership) if leadership.group == group:
+            return f"{leadership.host} leads epoch {leadership.epoch}"
+        case LeadershipEnd(leadership, state) if leadership.group == group and state.is_report:
+            return "" if state.established else f"{leadership.host} stops leading epoch {leadership.epoch}"
+    return ""
 
 
 def describe_op(op: Op) -> str:
-    """What an op of a server, the nemesis or the controller says, by itself."""
-    value = op.value if isinstance(op.value, dict) else {}
+    """One op of a server, the nemesis or the controller, in words."""
+    value = as_dict(op.value)
     if op.process == "nemesis":
         if op.type == "ok" and value.get("step") != "arm":
-            return f"{fault_in_words(op.f, value)} ({value.get('fault')})"
-        return f"the {value.get('step')} of {value.get('fault')} ({op.f}) is {_OF_A_FAULT[op.type]}"
+            return f"{_describe_step(op.f, value)} ({value.get('fault')})"
+        return f"the {value.get('step')} of {value.get('fault')} ({op.f}) is {_STEP_OUTCOMES[op.type]}"
     if op.f == "phase":
-        return f"the phase {value.get('phase')!r} begins"
+        phase = str(value.get("phase"))
+        return f"the phase {PHASE_NAMES.get(phase, phase)!r} begins"
     if op.f == "stopped" and value.get("reason"):
         return f"{op.process} stops: {value['reason']}"
-    does = {"state": f"is {_state(value)}", "started": "starts", "stopped": "stops"}
-    return f"{op.process} {does.get(op.f, f'reports {op.f!r}')}"
+    predicates = {"state": f"is {_describe_state(value)}", "started": "starts", "stopped": "stops"}
+    return f"{op.process} {predicates.get(op.f, f'reports {op.f!r}')}"
 
 
-_OF_A_FAULT = {"invoke": "ordered", "ok": "done", "fail": "refused", "info": "in doubt"}
-
-
-def _state(value: Mapping[str, Any]) -> str:
-    def field(words: str, name: str) -> str:
-        return "" if value.get(name) is None else words.format(value[name])
+def _describe_state(value: Mapping[str, Any]) -> str:
+    def field(template: str, name: str) -> str:
+        return "" if value.get(name) is None else template.format(value[name])
 
     vote = value.get("vote")
     if value.get("role") == "LOOKING":
-        stands_for = f", and votes for server {vote.get('leader')}" if isinstance(vote, dict) else ""
-        return f"LOOKING{field(' in round {}', 'round')}{stands_for}"
-    who = "" if value.get("role") == "LEADING" else field(" server {}", "leader")
+        candidate = f", and votes for server {vote.get('leader')}" if isinstance(vote, dict) else ""
+        return f"LOOKING{field(' in round {}', 'round')}{candidate}"
+    leader = "" if value.get("role") == "LEADING" else field(" server {}", "leader")
     details = field(", in {}", "phase") + field(", epoch {}", "epoch") + field(" ({})", "reason")
-    return f"{value.get('role')}{who}{details}"
+    return f"{value.get('role')}{leader}{details}"
 
 
-def first_violation(verdict: Verdict, promise: str) -> Violation | None:
-    found = [violation for violation in verdict.violations if violation.promise == promise]
-    return found[0] if found else None
-
-
-def _throne(op: Op, value: Mapping[str, Any], leads: dict[str, int]) -> list[str]:
-    """A leader is established, or leads no more."""
-    host = str(op.process)
-    if value.get("role") == "LEADING" and value.get("established") and isinstance(value.get("epoch"), int):
-        if leads.get(host) == value["epoch"]:
-            return []
-        leads[host] = value["epoch"]
-        return [f"{host} leads epoch {value['epoch']}"]
-    epoch = leads.pop(host, None)
-    return [] if epoch is None or op.f == "stopped" else [f"{host} leads epoch {epoch} no more"]
-
-
-def fault_in_words(name: str, value: Mapping[str, Any]) -> str:
-    hosts, begins = [str(host) for host in value.get("hosts") or ()], value.get("step") == "start"
-    kind = KINDS.get(name)
-    if kind is None:  # the history is of a program with other kinds
-        told = f"{name} of {join_names(hosts)} {'begins' if begins else 'is over'}"
+def _describe_step(kind: str, value: Mapping[str, Any]) -> str:
+    """A completed step of a fault.  Only the kind knows what the fields of its op mean."""
+    hosts, starts = [str(host) for host in value.get("hosts") or ()], value.get("step") == "start"
+    if kind in KINDS:
+        text = KINDS[kind].describe(starts, hosts, value)
     else:
-        told = kind.describe(begins, hosts, value)
+        text = f"{kind} of {join_names(hosts)} {'begins' if starts else 'is over'}"
     trigger = value.get("trigger")
-    if not begins or not isinstance(trigger, dict):
-        return told
-    return f"{told} {describe_trigger(trigger, hosts, value.get('late_ms'))}"
+    if starts and isinstance(trigger, dict):
+        return f"{text} {describe_trigger(trigger, hosts, value.get('late_ms'))}"
+    return text

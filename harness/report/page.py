@@ -1,4 +1,4 @@
-"""The page itself: the view rendered into one file that needs nothing beside it."""
+"""Renders the view of a run into one self-contained HTML file."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from onethrone.harness.common import files
 from onethrone.harness.common.rerun import rerun_command as usual_command
 from onethrone.harness.report.build import build
 from onethrone.harness.report.bundle import bundle
-from onethrone.harness.report.columns import parted
+from onethrone.harness.report.columns import pack
 from onethrone.harness.report.document import Document
-from onethrone.harness.report.formatting import duration, mapping, thousands, timestamp, words
+from onethrone.harness.report.formatting import duration, as_dict, thousands, timestamp, format_value
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import STAMP
 
-ENTRY = "begin.js"
+ENTRY = "main.js"
 """The module of static/ that imports the others."""
 
 STARTING_OPS = 1000
@@ -32,31 +32,37 @@ STARTING_OPS = 1000
 
 def write_report(
     history_path: str | Path,
-    verdict: Verdict | Mapping[str, Any],
+    verdict: Verdict,
     out_path: str | Path,
     rerun_command: str,
     title: str | None = None,
     group: str | None = None,
 ) -> Path:
-    """Writes the report of one run to `out_path`, whole or not at all, and returns that path.
+    """Writes the report of one run atomically, and returns its path.
 
-    `history_path` is a history file or a run's folder.  `verdict` is what `checker.verdict.check` returns, or the
-    object that results.json holds.  `rerun_command` is the shell command that runs it again, shown as it is.  `title`
-    stands in the browser's title and above the verdict; it is the run's name if None.  `group` is the group that the
-    timeline shows, in a run that has many.
+    Args:
+        history_path: A history file, or a run's folder.
+        verdict: The verdict on that history.
+        out_path: The file to write.
+        rerun_command: The shell command that runs it again; the page shows it as it is.
+        title: For the browser's tab and the top of the page.  Default: the run's name.
+        group: The group for the timeline, in a run with many.  Default: the group of the first violation.
 
-    Raises checker.history.HistoryError when the history cannot be read, and OSError when the report cannot be written.
+    Raises:
+        HistoryError: The history cannot be read.
+        OSError: The report cannot be written.
     """
-    view = build(Path(history_path), verdict if isinstance(verdict, Mapping) else verdict.to_dict(), group)
+    view = build(Path(history_path), verdict, group)
     view["run"]["system"] = system_and_version(Path(history_path))
     out = Path(out_path)
-    since = "" if view["run"]["simulated"] else began(Path(history_path))  # a simulated run is a function of its seed
-    half = files.temporary_path(out)
+    # A simulated run is a function of its seed, and so is its report.
+    started = "" if view["run"]["simulated"] else start_time(Path(history_path))
+    temporary = files.temporary_path(out)
     try:
-        half.write_text(render(view, rerun_command, title, since), encoding="utf-8", errors="replace")
-        half.replace(out)
+        temporary.write_text(render(view, rerun_command, title, started), encoding="utf-8", errors="replace")
+        temporary.replace(out)
     finally:
-        half.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
     return out
 
 
@@ -66,8 +72,8 @@ def report_run(folder: Path, verdict: Verdict, command: str = "") -> None:
         write_report(folder, verdict, folder / "report.html", command or usual_command(folder))
 
 
-def began(history: Path) -> str:
-    """When a run began, by the name of its folder (`results/<name>/<UTC time>/`); "" where that does not say."""
+def start_time(history: Path) -> str:
+    """When a run started, by the name of its folder (`results/<name>/<UTC time>/`); empty if it has another name."""
     folder = (history if history.is_dir() else history.parent).resolve()
     try:
         return datetime.strptime(folder.name.partition("-")[0], STAMP).strftime("%Y-%m-%d %H:%M:%S UTC")
@@ -79,24 +85,24 @@ def system_and_version(history: Path) -> str:
     """Such as "etcd 3.4.23".  The version is in the run's settings, or its servers log it.  Raises HistoryError."""
     system, stated, logged = "", "", set()
     for op in islice(read(history), STARTING_OPS):
-        value = mapping(op.value)
+        value = as_dict(op.value)
         if op.f == "run":
-            system, stated = words(value.get("system")), words(mapping(value.get("settings")).get("version"))
+            system, stated = format_value(value.get("system")), format_value(as_dict(value.get("settings")).get("version"))
         elif op.f == "started" and value.get("version"):
-            logged.add(words(value["version"])[:40])
+            logged.add(format_value(value["version"])[:40])
     return f"{system} {stated or '/'.join(sorted(logged))}".strip()
 
 
-def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None, began: str = "") -> str:
+def render(view: Mapping[str, Any], rerun_command: str, title: str | None = None, started: str = "") -> str:
     """The page of a view (`build.build`), as text."""
-    about = {
-        "parts": parted(view["data"]),
+    context = {
+        "parts": pack(view["data"]),
         "title": title or view["run"]["name"],
         "rerun": rerun_command,
-        "began": began,
+        "started": started,
         "program": version.full(),
     }
-    return _PAGE.render({**view, **about}, _script())
+    return _PAGE.render({**view, **context}, _script())
 
 
 @cache

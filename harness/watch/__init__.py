@@ -1,2 +1,2 @@
-"""A run while it goes on: `scene` is what its history shows, `follow` reads the history as it grows, `screen` draws it
-in a terminal.  All of it reads; nothing that a watcher does, or fails to do, reaches the run."""
+"""A run while it goes on: `watcher` reads its history as it grows, `status` sums it up, and `screen` draws it in a
+terminal.  All of this only reads: nothing that a watcher does, or fails to do, affects the run."""

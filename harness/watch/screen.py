@@ -1,4 +1,4 @@
-"""A run in a terminal: a few lines at the bottom that show it as it is now, below the lines that are said.
+"""The live view of a run in a terminal: a few lines at the bottom, below the lines that are logged.
 
     ─────────────────────────────────────────────────────────────────────────
     00:23  storm: faults overlap · 37 s left                      onethrone · seed 7
@@ -11,13 +11,13 @@
 
 The rules:
 
-1.  The run does not wait for it.  It reads the history, as anybody could, in a thread of its own; a line that is said
-    is handed to that thread.  What fails in here ends the view, not the run: lines are then printed as they come.
-2.  There is nothing to restore.  The cursor is not hidden, no mode of the terminal is changed: a terminal is as usable
-    after a `kill -9` as after the end.
-3.  One write a frame, and none when nothing has changed.  No line is as wide as the terminal; when that has become
-    narrower, what was drawn takes more rows than it did, and all of them are wiped.
-4.  Text of hosts is text: control characters are shown as such, not sent.
+1.  The run does not wait for the view.  The view reads the history in a thread of its own, which also prints the logged
+    lines.  An error in here ends the view and not the run; lines are then printed as they come.
+2.  There is nothing to restore.  The cursor is not hidden and no mode is changed, so the terminal is usable even after
+    a `kill -9`.
+3.  A frame is one write, and there is none when nothing has changed.  No line is as wide as the terminal.  If the
+    terminal becomes narrower, the old frame takes more rows, and all of them are erased.
+4.  Control characters in text from hosts are escaped.
 """
 
 from __future__ import annotations
@@ -35,18 +35,18 @@ from typing import TextIO
 from onethrone.checker.plural import plural
 from onethrone.harness.common.progress import Progress
 from onethrone.harness.common.terminal import printable
-from onethrone.harness.watch.status import PHASES, FaultSeen, RunStatus, SceneServer
+from onethrone.harness.watch.status import PHASES, FaultStatus, RunStatus, ServerStatus
 from onethrone.harness.watch.watcher import HistoryWatcher
 from onethrone.nemesis.schedule import ScheduleError, load
 
 LOG = logging.getLogger("onethrone.screen")
 
 PERIOD_S = 0.2
-"""Between two looks at the history."""
+"""Seconds between two reads of the history."""
 READ_BYTES = 1 << 20
 LINES_MAX = 10_000
-"""Lines that wait for a terminal that takes none (Ctrl-S); beyond that the oldest are only in the log."""
-PATIENCE_S = 2.0
+"""Maximum number of lines that wait for a blocked terminal (Ctrl-S).  Older ones are only in the log."""
+STOP_TIMEOUT_S = 2.0
 
 BOLD, DIM, RED, YELLOW, GREEN = "1", "2", "31", "33", "32"
 
@@ -54,7 +54,7 @@ Part = tuple[str, str]
 """Some text and its style."""
 
 
-def suits(file: TextIO) -> bool:
+def supports_view(file: TextIO) -> bool:
     """Whether a view can be drawn there: a terminal that can move its cursor."""
     try:
         return file.isatty() and os.environ.get("TERM", "dumb") not in ("", "dumb")
@@ -64,9 +64,9 @@ def suits(file: TextIO) -> bool:
 
 @contextmanager
 def view(history: Path, schedule: Path, progress: Progress) -> Iterator[None]:
-    """Shows the run of that history for as long as the block lasts, if `progress` says its lines to a terminal."""
+    """Shows the run of that history for as long as the block lasts, if `progress` prints to a terminal."""
     file = progress.terminal
-    if file is None or not suits(file):
+    if file is None or not supports_view(file):
         yield
         return
     screen = Screen(history, schedule, progress, file)
@@ -81,62 +81,62 @@ class Screen:
     """The view of one run; `start` it and `stop` it."""
 
     def __init__(self, history: Path, schedule: Path, progress: Progress, file: TextIO) -> None:
-        self._follower = HistoryWatcher(history)
+        self._watcher = HistoryWatcher(history)
         self._schedule = schedule
         self._progress = progress
         self._region = Region(file)
-        self._said: deque[str] = deque(maxlen=LINES_MAX)
+        self._pending: deque[str] = deque(maxlen=LINES_MAX)
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="screen", daemon=True)
 
     def start(self) -> None:
-        self._progress.divert(self._said.append)
+        self._progress.divert(self._pending.append)
         self._thread.start()
 
     def stop(self) -> None:
-        """Wipe the view; what was said and not shown yet is printed.  A terminal that takes nothing is left alone."""
+        """Erases the view, and prints the pending lines unless the terminal is blocked."""
         self._stop.set()
-        self._thread.join(PATIENCE_S)
+        self._thread.join(STOP_TIMEOUT_S)
         self._progress.divert(None)
-        while self._said and not self._thread.is_alive():
-            self._progress.print(self._said.popleft())
+        while self._pending and not self._thread.is_alive():
+            self._progress.print(self._pending.popleft())
 
     def _run(self) -> None:
         try:
-            shown: object = None
+            drawn: object = None
             while not self._stop.wait(PERIOD_S):
                 grown = self._read()
-                now = (int(self._follower.now / 1e9), self._region.size())
-                if grown or self._said or now != shown:
-                    shown = now
+                now = (int(self._watcher.now / 1e9), self._region.size())
+                if grown or self._pending or now != drawn:
+                    drawn = now
                     self._draw()
-            self._region.draw(self._take(), [])
+            self._region.draw(self._take_pending(), [])
         except Exception:
             LOG.warning("the live view ended", exc_info=True)
             self._progress.divert(None)
-            for line in self._take():
+            for line in self._take_pending():
                 self._progress.print(line)
 
     def _read(self) -> bool:
         try:
-            grown = self._follower.read(READ_BYTES)
-        except OSError:  # not begun, or not readable: there is nothing to show
+            grown = self._watcher.read(READ_BYTES)
+        except OSError:  # not created yet, or not readable: there is nothing to show
             return False
-        scene = self._follower.scene
-        if scene.duration_s is None and scene.servers:
+        status = self._watcher.status
+        if status.duration_s is None and status.servers:
             try:
-                scene.duration_s = load(self._schedule).duration_s
+                status.duration_s = load(self._schedule).duration_s
             except ScheduleError:
-                scene.duration_s = 0.0
+                status.duration_s = 0.0
         return grown
 
     def _draw(self) -> None:
         width, height = self._region.size()
-        lines = frame(self._follower, width, height) if self._follower.scene.servers else []
-        self._region.draw(self._take(), lines)
+        lines = frame(self._watcher, width, height) if self._watcher.status.servers else []
+        self._region.draw(self._take_pending(), lines)
 
-    def _take(self) -> list[str]:
-        return [self._said.popleft() for _ in range(len(self._said))]
+    def _take_pending(self) -> list[str]:
+        return [self._pending.popleft() for _ in range(len(self._pending))]
 
 
 class Region:
@@ -147,7 +147,7 @@ class Region:
         self._plain = bool(os.environ.get("NO_COLOR"))
         self._ascii = "utf" not in (file.encoding or "").lower()
         self._widths: list[int] = []
-        """How wide the lines are that stand there now."""
+        """The widths of the lines on the screen."""
 
     def size(self) -> tuple[int, int]:
         """Columns and rows."""
@@ -158,15 +158,15 @@ class Region:
         return columns or 80, rows or 24
 
     def draw(self, above: list[str], lines: list[list[Part]]) -> None:
-        """Put `lines` in the place of those that are there, and above them, for good, what was said."""
+        """Replaces the last frame with `lines`, and prints the lines `above` permanently before it."""
         columns, rows = self.size()
-        taken = sum(max(1, -(-width // columns)) for width in self._widths)
-        wipe = "\r" + (f"\x1b[{min(taken, rows) - 1}A" if taken > 1 else "") + "\x1b[J"
-        cut = [_cut(line, columns - 1) for line in lines]
-        body = "\n".join("".join(self._styled(part) for part in line) for line in cut)
-        self._file.write(wipe + "".join(f"{line}\n" for line in above) + body)
+        used_rows = sum(max(1, -(-width // columns)) for width in self._widths)
+        erase = "\r" + (f"\x1b[{min(used_rows, rows) - 1}A" if used_rows > 1 else "") + "\x1b[J"
+        clipped = [_clip(line, columns - 1) for line in lines]
+        body = "\n".join("".join(self._styled(part) for part in line) for line in clipped)
+        self._file.write(erase + "".join(f"{line}\n" for line in above) + body)
         self._file.flush()
-        self._widths = [sum(_cells(text) for text, _ in line) for line in cut]
+        self._widths = [sum(_cells(text) for text, _ in line) for line in clipped]
 
     def _styled(self, part: Part) -> str:
         text, style = part
@@ -184,55 +184,55 @@ def _cells(text: str) -> int:
     return sum(2 if unicodedata.east_asian_width(c) in "WF" else not unicodedata.combining(c) for c in text)
 
 
-def _cut(line: list[Part], cells_max: int) -> list[Part]:
+def _clip(line: list[Part], cells_max: int) -> list[Part]:
     """As much of a line as fits."""
-    cut: list[Part] = []
-    left = cells_max
+    clipped: list[Part] = []
+    free_cells = cells_max
     for text, style in line:
-        shown = printable(text).replace("\n", " ")
-        while _cells(shown) > left:
-            shown = shown[: max(0, min(left, len(shown) - 1))]
-        cut.append((shown, style))
-        left -= _cells(shown)
-    return cut
+        visible = printable(text).replace("\n", " ")
+        while _cells(visible) > free_cells:
+            visible = visible[: max(0, min(free_cells, len(visible) - 1))]
+        clipped.append((visible, style))
+        free_cells -= _cells(visible)
+    return clipped
 
 
 # ---- what is drawn -------------------------------------------------------------------------------------------------
 
 
-def frame(follower: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
+def frame(watcher: HistoryWatcher, columns: int, rows: int) -> list[list[Part]]:
     """The lines of the view for a terminal of that size; none is wider, and there are fewer than `rows`."""
-    scene, now = follower.scene, follower.now
-    head, rest = [_head(scene, now, columns)], _so_far(follower, columns)
+    status, now = watcher.status, watcher.now
+    head, rest = [_head(status, now, columns)], _findings(watcher, columns)
     if rows >= 8:
-        rest = [_faults(scene, now, columns), *rest]
+        rest = [_faults(status, now, columns), *rest]
     if rows >= 12:
         head = [[("─" * (columns - 1), DIM)], *head]
-        rest = [rest[0], _clients(scene), *rest[1:]]
-    room = max(0, rows - 1 - len(head) - len(rest))
-    servers = list(scene.servers.values())
-    shown = servers if len(servers) <= room else servers[: max(0, room - 1)]
-    lines = [_server(scene, server, columns) for server in shown]
-    if len(shown) < len(servers):
-        lines.append([(f"and {plural(len(servers) - len(shown), 'more server')}", DIM)])
-    return [*head, *lines[:room], *rest][: max(1, rows - 1)]
+        rest = [rest[0], _clients(status), *rest[1:]]
+    free_rows = max(0, rows - 1 - len(head) - len(rest))
+    servers = list(status.servers.values())
+    visible = servers if len(servers) <= free_rows else servers[: max(0, free_rows - 1)]
+    lines = [_server(status, server, columns) for server in visible]
+    if len(visible) < len(servers):
+        lines.append([(f"and {plural(len(servers) - len(visible), 'more server')}", DIM)])
+    return [*head, *lines[:free_rows], *rest][: max(1, rows - 1)]
 
 
-def _head(scene: RunStatus, now: int, columns: int) -> list[Part]:
+def _head(status: RunStatus, now: int, columns: int) -> list[Part]:
     seconds = int(now / 1e9)
-    left_s = scene.left_s(now)
-    phase = "it has ended" if scene.ended else PHASES.get(scene.phase, scene.phase) or "waiting for a first leader"
-    if columns < 70:
+    remaining_s = status.remaining_s(now)
+    phase = "finished" if status.ended else PHASES.get(status.phase, status.phase) or "waiting for a first leader"
+    if len(phase) > columns - 45:
         phase = phase.split(":")[0]
-    said = f"{seconds // 60:02}:{seconds % 60:02}  {phase}" + (f" · {left_s:.0f} s left" if left_s is not None else "")
-    who = f"{scene.system or scene.name}" + (f" · bug {scene.bug}" if scene.bug else "") + f" · seed {scene.seed}"
-    who += f" · group {scene.group}" if scene.group else ""
-    gap = columns - 1 - _cells(said) - _cells(who)
-    return [(said, BOLD), (" " * gap + who if gap >= 2 else "", DIM)]
+    heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}" + (f" · {remaining_s:.0f} s left" if remaining_s is not None else "")
+    subject = f"{status.system or status.name}" + (f" · bug {status.bug}" if status.bug else "") + f" · seed {status.seed}"
+    subject += f" · group {status.group}" if status.group else ""
+    gap = columns - 1 - _cells(heading) - _cells(subject)
+    return [(heading, BOLD), (" " * gap + subject if gap >= 2 else "", DIM)]
 
 
-def _server(scene: RunStatus, server: SceneServer, columns: int) -> list[Part]:
-    name = max(map(len, scene.servers))
+def _server(status: RunStatus, server: ServerStatus, columns: int) -> list[Part]:
+    name = max(map(len, status.servers))
     kind = server.kind
     role, style = server.role, ""
     if kind == "leading":
@@ -240,11 +240,11 @@ def _server(scene: RunStatus, server: SceneServer, columns: int) -> list[Part]:
     elif kind == "down":
         role, style = "down", DIM
     elif not kind:
-        role, style = "not heard yet", DIM
+        role, style = "no report yet", DIM
     elif kind in ("looking", "elected"):
         style = YELLOW
     line: list[Part] = [(f"{server.host:<{name}}  ", "")]
-    if columns >= 80 and (system := max(len(one.system) for one in scene.servers.values())):
+    if columns >= 80 and (system := max(len(other.system) for other in status.servers.values())):
         line.append((f"{server.system:<{system}}  ", DIM))
     line.append((f"{role:<9}  ", style))
     if columns >= 60:
@@ -252,43 +252,43 @@ def _server(scene: RunStatus, server: SceneServer, columns: int) -> list[Part]:
     line.append(
         (f"{f'epoch {server.epoch}' if server.epoch is not None else '':<9}  ", style if kind == "leading" else "")
     )
-    follows = scene.name_of(server.leader) if kind in ("following", "observing") else ""
+    follows = status.name_of(server.leader) if kind in ("following", "observing") else ""
     line.append((f"{follows:<{name}}  ", ""))
-    line.append((", ".join(f"{fault.id} {fault.kind}" for fault in scene.hits(server.host)), RED))
+    line.append((", ".join(f"{fault.id} {fault.kind}" for fault in status.hits(server.host)), RED))
     return line
 
 
-def _faults(scene: RunStatus, now: int, columns: int) -> list[Part]:
-    def said(fault: FaultSeen) -> str:
-        words = f"{fault.id} {fault.kind} {' '.join(fault.hosts)}"
-        return f"{words} {max(0, now - fault.since) // 10**9} s" if columns >= 60 else words
+def _faults(status: RunStatus, now: int, columns: int) -> list[Part]:
+    def describe(fault: FaultStatus) -> str:
+        text = f"{fault.id} {fault.kind} {' '.join(fault.hosts)}"
+        return f"{text} {max(0, now - fault.since) // 10**9} s" if columns >= 60 else text
 
-    faults = scene.in_force
-    return [("faults   ", DIM), (" · ".join(map(said, faults)) or "none in force", RED if faults else "")]
+    faults = status.in_force
+    return [("faults   ", DIM), (" · ".join(map(describe, faults)) or "none in force", RED if faults else "")]
 
 
-def _clients(scene: RunStatus) -> list[Part]:
+def _clients(status: RunStatus) -> list[Part]:
     parts = []
-    for f, counts in scene.clients.items():
+    for f, counts in status.clients.items():
         ends = [
-            f"{counts[end]} {word}"
-            for end, word in (("ok", "ok"), ("fail", "failed"), ("info", "unknown"))
+            f"{counts[end]} {label}"
+            for end, label in (("ok", "ok"), ("fail", "failed"), ("info", "unknown"))
             if counts[end]
         ]
         parts.append(", ".join([f"{f} {counts['invoke']}", *ends]))
     return [("clients  ", DIM), (" · ".join(parts) or "none yet", "")]
 
 
-def _so_far(follower: HistoryWatcher, columns: int) -> list[list[Part]]:
-    scene, so_far = follower.scene, follower.so_far
-    found = so_far.found
-    counts = f" · {plural(len(scene.epochs), 'epoch')} · {plural(scene.verified, 'fault')} verified"
-    if so_far.trouble:
-        return [[("so far   ", DIM), (so_far.sentence, YELLOW), (counts, "")]]
-    if not found and not so_far.suspected:
+def _findings(watcher: HistoryWatcher, columns: int) -> list[list[Part]]:
+    status, checker = watcher.status, watcher.checker
+    violations = checker.violations
+    counts = f" · {plural(len(status.epochs), 'epoch')} · {plural(status.verified, 'fault')} verified"
+    if checker.error:
+        return [[("so far   ", DIM), (checker.summary, YELLOW), (counts, "")]]
+    if not violations and not checker.suspected:
         return [[("so far   ", DIM), ("no violation found", GREEN), (counts, "")]]
     return [
-        [("so far   ", DIM), (f"{plural(len(found), 'violation')} found", RED if found else ""),
-         (f", {len(so_far.suspected)} suspected" if so_far.suspected else "", YELLOW), (counts, "")],
-        [("         ", ""), (f"{(found or so_far.suspected)[0].message}", RED if found else YELLOW)],
+        [("so far   ", DIM), (f"{plural(len(violations), 'violation')} found", RED if violations else ""),
+         (f", {len(checker.suspected)} suspected" if checker.suspected else "", YELLOW), (counts, "")],
+        [("         ", ""), (f"{(violations or checker.suspected)[0].message}", RED if violations else YELLOW)],
     ]  # fmt: skip

@@ -1,15 +1,15 @@
-"""A history, read as it grows: the scene of its run, and what of the promises is already broken.
+"""Reads a history as it grows, and keeps the status of its run and the violations so far.
 
 The rules:
 
-1.  Only what was added is read, as much at a time as the caller allows; a line that is not whole yet is left for later.
-2.  A file that has become shorter is another file: it is read from its beginning.
-3.  A line that is no op is counted, and passed over.  `onethrone check` is where it is an error.
+1.  Only what was appended is read, as much at a time as the caller allows.  An incomplete line waits for its end.
+2.  A file that has become shorter is another file, and is read from its beginning.
+3.  A line that is not an op is counted and skipped.  `onethrone check` reports it as an error.
 
-The verdict so far.  The checkers are fed as `onethrone check` feeds them, but they wait `ORDER_NS` for late reports
-instead of two minutes: who looks on wants to know now.  What they have found is a list of violations, never "valid":
-final reads, the end's acts and the count of what arrived come last.  A violation that rests on silence (nobody led,
-nobody stepped down) may be taken back by a late report: it is called suspected until the run is judged.
+The checkers are fed as in `onethrone check`, but they wait only `ORDER_NS` for late reports, instead of two minutes.
+The result is a list of violations and never "valid", because the final reads and the recovery phases come last.  A late
+report can refute a violation that rests on missing reports (nobody led, nobody stepped down).  Such a violation is
+*suspected* until the run is judged.
 """
 
 from __future__ import annotations
@@ -35,121 +35,114 @@ class LiveChecker:
     """The violations that are found while a run goes on."""
 
     def __init__(self) -> None:
-        self._routing = Dispatcher()
-        self._routing.order = ReorderBuffer(ORDER_NS)
-        self.trouble = ""
-        """Why nothing more is judged; empty while it is."""
+        self._dispatcher = Dispatcher()
+        self._dispatcher.order = ReorderBuffer(ORDER_NS)
+        self.error = ""
+        """Why the checkers have stopped; empty while they run."""
 
     def feed(self, ops: list[Op]) -> None:
-        """Takes the next ops, whose values become typed ones."""
-        if self.trouble:
+        """Checks the next ops, and replaces their values with typed ones."""
+        if self.error:
             return
         try:
-            self._routing.feed(ops)
-            self._routing.dispatch_ready()
+            self._dispatcher.feed(ops)
+            self._dispatcher.dispatch_ready()
         except InvalidValue as problem:
-            self.trouble = f"op {self._routing.error_index}: {problem}"
+            self.error = f"op {self._dispatcher.error_index}: {problem}"
 
     @property
     def late(self) -> bool:
-        """Reports came later than was waited for."""
-        return bool(self._routing.order.late)
+        """Whether some report came later than `ORDER_NS`."""
+        return bool(self._dispatcher.order.late)
 
     @property
-    def found(self) -> list[Violation]:
-        """What no later report can take back, by time."""
-        return self._violations(silent=False)
+    def violations(self) -> list[Violation]:
+        """The violations that no later report can refute, in the order of time."""
+        return self._violations(refutable=False)
 
     @property
     def suspected(self) -> list[Violation]:
-        """What rests on silence, by time; nothing once reports came too late for silence to mean anything."""
-        return [] if self.late else self._violations(silent=True)
+        """The violations that rest on missing reports, in the order of time; none if reports come late."""
+        return [] if self.late else self._violations(refutable=True)
 
-    def _violations(self, *, silent: bool) -> list[Violation]:
-        run = self._routing.run
+    def _violations(self, *, refutable: bool) -> list[Violation]:
+        run = self._dispatcher.run
         return sorted(
             (
                 violation
-                for promise in self._routing.promises
+                for promise in self._dispatcher.promises
                 if run is not None
                 and promise.name not in run.unjudged
-                and (promise.name in NEEDS_COMPLETE_REPORTS) is silent
-                for violation in getattr(promise, "violations", _NONE).listed
-                if not self._routing.facts.excuses(violation)
+                and (promise.name in NEEDS_COMPLETE_REPORTS) is refutable
+                for violation in (promise.violations.listed if hasattr(promise, "violations") else ())
+                if not self._dispatcher.facts.excuses(violation)
             ),
             key=lambda violation: violation.time,
         )
 
     @property
-    def sentence(self) -> str:
-        """For a person: what was found so far, and no more than that."""
-        found, suspected = self.found, self.suspected
-        if self.trouble:
-            said = f"it cannot be judged while it goes on: {self.trouble}"
-        elif found:
-            said = f"{plural(len(found), 'violation')} found so far; the first: {found[0].message}"
+    def summary(self) -> str:
+        """The result so far, in words."""
+        violations, suspected = self.violations, self.suspected
+        if self.error:
+            text = f"it cannot be judged while it goes on: {self.error}"
+        elif violations:
+            text = f"{plural(len(violations), 'violation')} found so far; the first: {violations[0].message}"
         else:
-            said = "no violation found so far"
+            text = "no violation found so far"
         if suspected:
-            said += f"; {len(suspected)} suspected: {suspected[0].message}"
-        elif self.late and not self.trouble:
-            said += "; reports came late, so silence is not judged before the end"
-        return said
-
-
-class _None:
-    listed: tuple[Violation, ...] = ()
-
-
-_NONE = _None()
+            text += f"; {len(suspected)} suspected: {suspected[0].message}"
+        elif self.late and not self.error:
+            text += "; reports came late, so time bounds are checked only at the end"
+        return text
 
 
 class HistoryWatcher:
-    """Follows one history.  `read` when something may have been added; the fields say what is known then."""
+    """Watches one history.  Call `read` whenever it may have grown."""
 
     def __init__(self, history: Path, opener: Callable[[], BinaryIO] | None = None) -> None:
-        """`opener` opens the file for reading, if not the path itself; either may raise OSError, also later."""
+        """`opener` opens the file in place of `history.open`.  `read` calls it each time."""
         self.history = history
         self._opener = opener or (lambda: history.open("rb"))
-        self._start_over()
+        self._reset()
 
-    def _start_over(self) -> None:
-        self.scene = RunStatus()
-        self.so_far = LiveChecker()
+    def _reset(self) -> None:
+        self.status = RunStatus()
+        self.checker = LiveChecker()
         self.unreadable = 0
         self.behind = 0
-        """Bytes that are there and were not read yet."""
-        self.heard_at = 0.0
+        """The number of bytes that are not read yet."""
+        self.modified_at = 0.0
         """The wall clock, in seconds, when the history last grew."""
         self.offset = 0
-        """Bytes that were read."""
+        """The number of bytes that were read."""
         self._tail = b""
         self._file: tuple[int, int] | None = None
 
     def read(self, bytes_max: int = 1 << 20) -> bool:
-        """Read what was added, up to the given number of bytes.  True when there was something.
+        """Read what was added, up to the given number of bytes.  Returns whether there was anything.
 
         Raises OSError when the file cannot be read, FileNotFoundError when it is not there (yet).
         """
         with self._opener() as file:
-            about = os.fstat(file.fileno())
-            if self._file is not None and (self._file != (about.st_dev, about.st_ino) or about.st_size < self.offset):
-                self._start_over()
-            self._file = (about.st_dev, about.st_ino)
-            self.heard_at = about.st_mtime
+            stat = os.fstat(file.fileno())
+            if self._file is not None and (self._file != (stat.st_dev, stat.st_ino) or stat.st_size < self.offset):
+                self._reset()
+            self._file = (stat.st_dev, stat.st_ino)
+            self.modified_at = stat.st_mtime
             file.seek(self.offset)
-            added = file.read(min(bytes_max, max(0, about.st_size - self.offset)))
+            added = file.read(min(bytes_max, max(0, stat.st_size - self.offset)))
         self.offset += len(added)
-        self.behind = about.st_size - self.offset
-        whole, newline, self._tail = (self._tail + added).rpartition(b"\n")
+        self.behind = stat.st_size - self.offset
+        complete, newline, self._tail = (self._tail + added).rpartition(b"\n")
         if len(self._tail) > LINE_BYTES_MAX:
             self._tail = b""
             self.unreadable += 1
         if newline:
-            self._take(whole.split(b"\n"))
+            self._feed(complete.split(b"\n"))
         return bool(added)
 
-    def _take(self, lines: list[bytes]) -> None:
+    def _feed(self, lines: list[bytes]) -> None:
         ops = []
         for line in lines:
             try:
@@ -157,13 +150,13 @@ class HistoryWatcher:
             except JSON_ERRORS:
                 self.unreadable += 1
                 continue
-            self.scene.feed(op)
+            self.status.feed(op)
             ops.append(op)
-        self.so_far.feed(ops)
+        self.checker.feed(ops)
 
     @property
     def now(self) -> int:
-        """The run time now, in nanoseconds, by this machine's clock: time goes on while nothing is said."""
-        if self.scene.ended or not self.heard_at:
-            return self.scene.now
-        return self.scene.now + max(0, int((time.time() - self.heard_at) * 1e9))
+        """The run time now, in nanoseconds, by this machine's clock: it advances while nothing is reported."""
+        if self.status.ended or not self.modified_at:
+            return self.status.now
+        return self.status.now + max(0, int((time.time() - self.modified_at) * 1e9))

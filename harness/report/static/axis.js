@@ -1,10 +1,10 @@
 /* The axis above the lanes: times, the run's phases, and flags on the times of violations; below the phases, from when
    to when a promise about liveness was broken. */
-import { AXIS, PHASE, fitted, pen, size } from './canvas.js';
-import { colours } from './colours.js';
+import { AXIS, PHASE, ctx, drawIfFits, size } from './canvas.js';
+import { colors } from './colors.js';
+import { duration, timestamp } from './formatting.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
-import { clock, lasting } from './words.js';
 
 const STEPS_S = [
   1e-4, 2e-4, 5e-4, 1e-3, 2e-3, 5e-3, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900,
@@ -19,50 +19,50 @@ const drawPhase = (phase, i) => {
   const x0 = Math.max(a, size.gutter);
   const x1 = Math.min(b, size.width);
   if (x1 - x0 > 2) {
-    pen.fillStyle = i % 2 ? colours.line : colours.faint;
-    pen.fillRect(x0, AXIS, x1 - x0, PHASE - 4);
+    ctx.fillStyle = i % 2 ? colors.line : colors.faint;
+    ctx.fillRect(x0, AXIS, x1 - x0, PHASE - 4);
   }
-  fitted(phase.name, x0 + 6, AXIS + 8.5, x1 - x0 - 8, colours.ink, true);
+  drawIfFits(phase.name, x0 + 6, AXIS + 8.5, x1 - x0 - 8, colors.ink, true);
   if (a < size.gutter) return;
-  pen.strokeStyle = colours.dim;
-  pen.lineWidth = 1;
-  pen.setLineDash([2, 3]);
-  pen.beginPath();
-  pen.moveTo(Math.round(a) + 0.5, AXIS);
-  pen.lineTo(Math.round(a) + 0.5, size.height);
-  pen.stroke();
-  pen.setLineDash([]);
+  ctx.strokeStyle = colors.dim;
+  ctx.lineWidth = 1;
+  ctx.setLineDash([2, 3]);
+  ctx.beginPath();
+  ctx.moveTo(Math.round(a) + 0.5, AXIS);
+  ctx.lineTo(Math.round(a) + 0.5, size.height);
+  ctx.stroke();
+  ctx.setLineDash([]);
 };
 
 export const drawAxis = () => {
-  const wide = (size.width - size.gutter) / (view.until - view.from);
-  const step = STEPS.find((s) => s * wide > 76) || STEPS[STEPS.length - 1];
-  pen.font = `11px ${size.font}`;
-  pen.textAlign = 'center';
+  const extent = (size.width - size.gutter) / (view.until - view.from);
+  const step = STEPS.find((s) => s * extent > 76) || STEPS[STEPS.length - 1];
+  ctx.font = `11px ${size.font}`;
+  ctx.textAlign = 'center';
   const flags = run.violations.filter(({ t }) => t >= view.from && t <= view.until).map(({ t }) => xOf(t));
   for (let t = Math.ceil(view.from / step) * step; t <= view.until; t += step) {
     const x = xOf(t);
-    pen.fillStyle = colours.line;
-    pen.fillRect(x, AXIS - 5, 1, size.height);
-    pen.fillStyle = colours.dim;
+    ctx.fillStyle = colors.line;
+    ctx.fillRect(x, AXIS - 5, 1, size.height);
+    ctx.fillStyle = colors.dim;
     const covered = flags.some((flag) => x > flag - 22 && x < flag + 58);
-    if (!covered && x > size.gutter + 16 && x < size.width - 22) pen.fillText(clock(t, step), x, 11);
+    if (!covered && x > size.gutter + 16 && x < size.width - 22) ctx.fillText(timestamp(t, step), x, 11);
   }
-  pen.textAlign = 'left';
+  ctx.textAlign = 'left';
   run.phases.forEach(drawPhase);
 };
 
-export const drawFlag = (t, words, colour) => {
+export const drawFlag = (t, text, color) => {
   const x = xOf(t);
   if (x < size.gutter || x > size.width) return;
-  pen.fillStyle = colour;
-  pen.fillRect(x - 0.75, AXIS - 2, 1.5, size.height);
-  pen.font = `600 11px ${size.font}`;
-  const width = pen.measureText(words).width + 10;
+  ctx.fillStyle = color;
+  ctx.fillRect(x - 0.75, AXIS - 2, 1.5, size.height);
+  ctx.font = `600 11px ${size.font}`;
+  const width = ctx.measureText(text).width + 10;
   const left = Math.min(x - 1, size.width - width);
-  pen.fillRect(left, 2, width, 17);
-  pen.fillStyle = colours.paper;
-  pen.fillText(words, left + 5, 11);
+  ctx.fillRect(left, 2, width, 17);
+  ctx.fillStyle = colors.paper;
+  ctx.fillText(text, left + 5, 11);
 };
 
 /* Violations of liveness, from when to when each lasted: a bar, and a tint over the lanes. */
@@ -73,25 +73,25 @@ export const drawSpans = (top) => {
     const x1 = Math.min(Math.max(xOf(v.b), xOf(v.a) + 2), size.width);
     if (x1 <= size.gutter || x0 >= size.width) continue;
     const y = top + v.row * SPAN;
-    pen.fillStyle = colours.bad;
-    pen.globalAlpha = 0.06;
-    pen.fillRect(x0, y + SPAN - 3, x1 - x0, size.height);
-    pen.globalAlpha = 1;
-    pen.fillStyle = colours['bad-faint'];
-    pen.fillRect(x0, y, x1 - x0, SPAN - 3);
-    pen.strokeStyle = colours.bad;
-    pen.lineWidth = 1.2;
-    pen.strokeRect(x0 + 0.6, y + 0.6, x1 - x0 - 1.2, SPAN - 4.2);
-    const words = `✕ ${v.n} ${v.lasts || v.promise}`;
+    ctx.fillStyle = colors.bad;
+    ctx.globalAlpha = 0.06;
+    ctx.fillRect(x0, y + SPAN - 3, x1 - x0, size.height);
+    ctx.globalAlpha = 1;
+    ctx.fillStyle = colors['bad-faint'];
+    ctx.fillRect(x0, y, x1 - x0, SPAN - 3);
+    ctx.strokeStyle = colors.bad;
+    ctx.lineWidth = 1.2;
+    ctx.strokeRect(x0 + 0.6, y + 0.6, x1 - x0 - 1.2, SPAN - 4.2);
+    const text = `✕ ${v.n} ${v.condition || v.promise}`;
     const room = x1 - x0 - 10;
     const y1 = y + SPAN / 2 - 1;
-    if (!fitted(`${words}, ${lasting(v.b - v.a)}`, x0 + 6, y1, room, colours.bad, true)) {
-      fitted(`✕ ${v.n}`, x0 + 6, y1, room, colours.bad, true);
+    if (!drawIfFits(`${text}, ${duration(v.b - v.a)}`, x0 + 6, y1, room, colors.bad, true)) {
+      drawIfFits(`✕ ${v.n}`, x0 + 6, y1, room, colors.bad, true);
     }
   }
 };
 
-/* Numbers in order, neighbours together: 2–5, or 1, 4. */
+/* Numbers in order, neighbors together: 2–5, or 1, 4. */
 const numbersOf = (numbers) => {
   const sorted = [...numbers].sort((a, b) => a - b);
   const [first] = sorted;
@@ -104,21 +104,21 @@ const numbersOf = (numbers) => {
 const FLAG = 46;
 export const flagViolations = () => {
   let group = [];
-  const plant = () => {
+  const drawGroup = () => {
     if (!group.length) return;
     const [first, ...others] = group;
-    pen.fillStyle = colours.bad;
-    for (const v of others) pen.fillRect(xOf(v.t) - 0.5, AXIS - 2, 1, size.height);
-    drawFlag(first.t, `✕ ${numbersOf(group.map(({ n }) => n))}`, colours.bad);
+    ctx.fillStyle = colors.bad;
+    for (const v of others) ctx.fillRect(xOf(v.t) - 0.5, AXIS - 2, 1, size.height);
+    drawFlag(first.t, `✕ ${numbersOf(group.map(({ n }) => n))}`, colors.bad);
   };
   for (const v of [...run.violations].sort((one, other) => one.t - other.t)) {
     const x = xOf(v.t);
     if (x < size.gutter || x > size.width) continue;
     if (group.length && x - xOf(group[0].t) > FLAG) {
-      plant();
+      drawGroup();
       group = [];
     }
     group.push(v);
   }
-  plant();
+  drawGroup();
 };

@@ -5,10 +5,10 @@
    when it lasts.  Of several in one cell the one of the highest rank has the pixel (columns.js finds it in a few
    steps, however many they are): an established leader never vanishes, whatever stood around it.  What begins last
    lasts on from there. */
-import { BAR, THIN, drawCrown, fitted, pen, size } from './canvas.js';
-import { ALPHAS, colours, epochColour, inks } from './colours.js';
+import { BAR, THIN, ctx, drawCrown, drawIfFits, size } from './canvas.js';
+import { ALPHAS, colors, epochColor, pixels } from './colors.js';
 import { firstFrom, highest, lastAtMost } from './columns.js';
-import { claim, developPicture, drawRow, picture } from './picture.js';
+import { claim, drawRow, flushPicture, picture } from './picture.js';
 import { BROADCAST, DOWN, FOLLOWING, LEADING, isEstablished, nameOf, phaseOf, roleOf, run } from './run.js';
 import { view } from './view.js';
 
@@ -33,17 +33,17 @@ const paintThin = ({ s, e, y }) => {
     const established = isEstablished(s[k]);
     const row = heightOf(role, phaseOf(s[k]));
     if (!rows) dots.fill(0);
-    const byEpoch = inks.epochs[strengthOf(role, established)];
-    dots[row * width + x] = role < FOLLOWING ? inks.plain[role] : byEpoch[e[k] < 0 ? 6 : e[k] % 6];
+    const byEpoch = pixels.epochs[strengthOf(role, established)];
+    dots[row * width + x] = role < FOLLOWING ? pixels.plain[role] : byEpoch[e[k] < 0 ? 6 : e[k] % 6];
     rows |= 1 << row;
     if (!established) continue;
-    dots[(row + HEIGHTS.length) * width + x] = inks.gold;
+    dots[(row + HEIGHTS.length) * width + x] = pixels.gold;
     rows |= 1 << (row + HEIGHTS.length);
   }
   if (!rows) return;
   claims.fill(-1);
-  developPicture();
-  pen.imageSmoothingEnabled = false;
+  flushPicture();
+  ctx.imageSmoothingEnabled = false;
   for (let row = 0; row < BAR_ROWS; row++) {
     if (!((rows >> row) & 1)) continue;
     const height = HEIGHTS[row % HEIGHTS.length];
@@ -52,32 +52,32 @@ const paintThin = ({ s, e, y }) => {
 };
 
 const drawDown = (x, y, width) => {
-  pen.strokeStyle = colours.dim;
-  pen.lineWidth = 1.5;
-  pen.setLineDash([1.5, 3.5]);
-  pen.beginPath();
-  pen.moveTo(x, y + BAR / 2);
-  pen.lineTo(x + width, y + BAR / 2);
-  pen.stroke();
-  pen.setLineDash([]);
+  ctx.strokeStyle = colors.dim;
+  ctx.lineWidth = 1.5;
+  ctx.setLineDash([1.5, 3.5]);
+  ctx.beginPath();
+  ctx.moveTo(x, y + BAR / 2);
+  ctx.lineTo(x + width, y + BAR / 2);
+  ctx.stroke();
+  ctx.setLineDash([]);
   if (width <= 48) return;
-  pen.fillStyle = colours.sheet;
-  pen.fillRect(x + width / 2 - 20, y + 5, 40, 16);
-  pen.textAlign = 'center';
-  fitted('down', x + width / 2, y + 13, width, colours.dim);
-  pen.textAlign = 'left';
+  ctx.fillStyle = colors.sheet;
+  ctx.fillRect(x + width / 2 - 20, y + 5, 40, 16);
+  ctx.textAlign = 'center';
+  drawIfFits('down', x + width / 2, y + 13, width, colors.dim);
+  ctx.textAlign = 'left';
 };
 
 /* The gold of an established leader, its crown, and its epoch in as many words as fit. */
 const drawLeader = (x, top, y, width, epoch, phase) => {
-  pen.fillStyle = colours.gold;
-  pen.fillRect(x, top, width, 3);
+  ctx.fillStyle = colors.gold;
+  ctx.fillRect(x, top, width, 3);
   if (width <= 17) return;
-  const light = colours['on-epoch'];
-  pen.fillStyle = light;
+  const light = colors['on-epoch'];
+  ctx.fillStyle = light;
   drawCrown(x + 4, y + 11, 10);
   if (phase < BROADCAST) return;
-  const write = (words) => fitted(words, x + 19, y + 15.5, width - 23, light, true);
+  const write = (text) => drawIfFits(text, x + 19, y + 15.5, width - 23, light, true);
   if (!write(`epoch ${epoch}`)) write(String(epoch));
 };
 
@@ -102,32 +102,32 @@ const drawBar = (lane, k, left, right) => {
   }
   const height = HEIGHTS[heightOf(role, phase)];
   const top = y + BAR - height;
-  pen.fillStyle = role < FOLLOWING ? colours.looking : epochColour(epoch);
-  pen.globalAlpha = ALPHAS[strengthOf(role, established)];
-  pen.fillRect(x0, top, width, height);
-  pen.globalAlpha = 1;
+  ctx.fillStyle = role < FOLLOWING ? colors.looking : epochColor(epoch);
+  ctx.globalAlpha = ALPHAS[strengthOf(role, established)];
+  ctx.fillRect(x0, top, width, height);
+  ctx.globalAlpha = 1;
   if (established) drawLeader(x0, top, y, width, epoch, phase);
   else if (phase >= BROADCAST && width > 30) {
-    const words = epoch < 0 ? `follows ${nameOf(lane.l[k])}` : String(epoch);
-    fitted(words, x0 + 5, y + 14, width - 8, colours.ink);
+    const text = epoch < 0 ? `follows ${nameOf(lane.l[k])}` : String(epoch);
+    drawIfFits(text, x0 + 5, y + 14, width - 8, colors.ink);
   }
-  pen.fillStyle = colours.sheet;
-  pen.fillRect(x0 + width - 0.75, top, 0.75, height);
+  ctx.fillStyle = colors.sheet;
+  ctx.fillRect(x0 + width - 0.75, top, 0.75, height);
 };
 
 export const drawBars = (lane) => {
   const { t, n } = lane;
   const { from } = view;
-  const wide = (size.width - size.gutter) / (view.until - from);
-  const cell = 1 / wide;
+  const extent = (size.width - size.gutter) / (view.until - from);
+  const cell = 1 / extent;
   for (let k = Math.max(0, lastAtMost(t, from)); k < n && t[k] <= view.until;) {
     const number = Math.floor(t[k] / cell);
     const next = firstFrom(t, k + 1, (number + 1) * cell);
-    const x1 = size.gutter + ((next < n ? t[next] : run.end) - from) * wide;
-    if (next === k + 1) drawBar(lane, k, size.gutter + (t[k] - from) * wide, x1);
+    const x1 = size.gutter + ((next < n ? t[next] : run.end) - from) * extent;
+    if (next === k + 1) drawBar(lane, k, size.gutter + (t[k] - from) * extent, x1);
     else if (x1 >= size.gutter) {
       const top = highest(lane, k, next);
-      const x = Math.round(size.gutter + (number * cell - from) * wide);
+      const x = Math.round(size.gutter + (number * cell - from) * extent);
       drawBar(lane, top, x, top === next - 1 ? x1 : x + 1);
       if (top !== next - 1 && x1 - x > 1.5) drawBar(lane, next - 1, x + 1, x1);
     }

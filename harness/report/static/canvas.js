@@ -3,7 +3,7 @@ import { byId } from './elements.js';
 
 export const stage = byId('stage');
 export const canvas = byId('lanes');
-export const pen = canvas.getContext('2d', { alpha: false });
+export const ctx = canvas.getContext('2d', { alpha: false });
 
 /* In CSS pixels: `gutter` is the width of the names on the left, `scale` the device's pixels in each.  `font`: the
    family in which all is written. */
@@ -18,14 +18,14 @@ export const GAP = 10;
 /* Bars of at most so many pixels are painted as a picture (picture.js). */
 export const THIN = 3;
 
-/* Writes `words` if they fit into `room`; answers whether they did. */
+/* Writes `text` if they fit into `room`; returns whether they did. */
 export const ROOM_MIN = 12;
-export const fitted = (words, x, y, room, colour, bold) => {
+export const drawIfFits = (text, x, y, room, color, bold) => {
   if (room < ROOM_MIN) return false;
-  pen.font = `${bold ? '600 ' : ''}11px ${size.font}`;
-  if (pen.measureText(words).width > room) return false;
-  pen.fillStyle = colour;
-  pen.fillText(words, x, y);
+  ctx.font = `${bold ? '600 ' : ''}11px ${size.font}`;
+  if (ctx.measureText(text).width > room) return false;
+  ctx.fillStyle = color;
+  ctx.fillText(text, x, y);
   return true;
 };
 
@@ -40,8 +40,8 @@ const CROWN = [
 ];
 export const drawCrown = (x, y, width) => {
   const unit = width / 12;
-  pen.beginPath();
-  CROWN.forEach(([a, b], i) => (i ? pen.lineTo(x + a * unit, y + b * unit) : pen.moveTo(x + a * unit, y + b * unit)));
-  pen.closePath();
-  pen.fill();
+  ctx.beginPath();
+  CROWN.forEach(([a, b], i) => (i ? ctx.lineTo(x + a * unit, y + b * unit) : ctx.moveTo(x + a * unit, y + b * unit)));
+  ctx.closePath();
+  ctx.fill();
 };

@@ -1,10 +1,10 @@
-/* Cards: what is under the pointer, in words; as a tooltip, or kept below the timeline. */
+/* Cards: what is under the pointer, in words; as a tooltip, or pinned below the timeline. */
 import { canvas, size } from './canvas.js';
+import { possibly } from './connectivity.js';
 import { byId, element, opLink } from './elements.js';
-import { perhaps } from './hearing.js';
-import { arrival, arrived, fullWords, messages } from './messages.js';
+import { duration, lookUp, orDash, timestamp, zxid } from './formatting.js';
+import { arrival, arrived, describeMessage, messages } from './messages.js';
 import { LOOKING, PHASES, ROLES, STARTING, isEstablished, phaseOf, roleOf, run } from './run.js';
-import { clock, known, lasting, text, zxid } from './words.js';
 
 const EVIDENCE_MAX = 260;
 const tip = byId('tip');
@@ -17,58 +17,58 @@ const card = (title, rows, reason) => {
   box.append(head);
   if (reason) box.append(element('p', reason, 'reason'));
   const table = element('table');
-  for (const [name, words] of rows) {
-    if (words === '' || words === '–') continue;
+  for (const [name, text] of rows) {
+    if (text === '' || text === '–') continue;
     const row = element('tr');
-    row.append(element('td', name), element('td', words));
+    row.append(element('td', name), element('td', text));
     table.append(row);
   }
   box.append(table);
   return box;
 };
 const spanRows = (a, b) => [
-  ['from', clock(a)],
-  ['to', clock(b)],
-  ['for', lasting(b - a)],
+  ['from', timestamp(a)],
+  ['to', timestamp(b)],
+  ['for', duration(b - a)],
 ];
 const hostNames = (hosts) => hosts.map((h) => run.hosts[h].name).join(' ');
 
 const messageCard = (m) =>
-  card(fullWords(m), [
-    ['sent', clock(messages.sent[m], 1)],
-    ['arrived', arrived(m) ? `${clock(arrival(m), 1)}, ${lasting(messages.took[m])} later` : 'never'],
+  card(describeMessage(m), [
+    ['sent', timestamp(messages.sent[m], 1)],
+    ['arrived', arrived(m) ? `${timestamp(arrival(m), 1)}, ${duration(messages.took[m])} later` : 'never'],
   ]);
-const deafCard = (lane, deaf) => {
-  const peers = new Set(deaf.map(({ peer, level }) => run.hosts[peer].name + perhaps(level)));
-  const title = `${lane.host.name} hears nothing from ${[...peers].join(', ')}`;
+const blockedCard = (lane, blocked) => {
+  const peers = new Set(blocked.map(({ peer, level }) => run.hosts[peer].name + possibly(level)));
+  const title = `${lane.host.name} receives nothing from ${[...peers].join(', ')}`;
   return card(
     title,
-    deaf.length > 1
+    blocked.length > 1
       ? []
       : [
-          ['from', clock(deaf[0].a)],
-          ['to', clock(deaf[0].b)],
+          ['from', timestamp(blocked[0].a)],
+          ['to', timestamp(blocked[0].b)],
         ],
   );
 };
-const reignCard = (r) => {
+const leadershipCard = (r) => {
   const others = r.shared ? r.shared.filter((h) => h !== r.h) : [];
-  const without = r.powerless.map(({ a, b, why }) => `${why.join(', ')} from ${clock(a)} to ${clock(b)}`);
-  const rows = [...spanRows(r.a, r.b), ['shared with', hostNames(others)], ['but', without.slice(0, 5).join('; ')]];
+  const without = r.impaired.map(({ a, b, why }) => `${why.join(', ')} from ${timestamp(a)} to ${timestamp(b)}`);
+  const rows = [...spanRows(r.a, r.b), ['also led by', hostNames(others)], ['impaired', without.slice(0, 5).join('; ')]];
   return card(`Epoch ${r.e}: ${run.hosts[r.h].name} is the established leader`, rows);
 };
 const faultCard = (f, lane) => {
-  const [requested, began, undoRequested, ended] = f.t;
-  const peers = f.from[lane.place];
+  const [requested, started, undoRequested, ended] = f.t;
+  const peers = f.from[lane.index];
   return card(`${f.kind} ${f.id}`, [
-    ['what', f.says],
+    ['fault', f.description],
     ['op', String(f.i)],
-    [`${lane.host.name} does not hear`, peers ? peers.join(' ') : ''],
-    ['with', f.what],
-    ['requested', clock(requested)],
-    ['verified', began > requested ? `after ${lasting(began - requested)}` : 'never'],
-    ['undo requested', clock(undoRequested)],
-    ['ended', clock(ended)],
+    [`${lane.host.name} receives nothing from`, peers ? peers.join(' ') : ''],
+    ['parameters', f.parameters],
+    ['requested', timestamp(requested)],
+    ['verified', started > requested ? `after ${duration(started - requested)}` : 'never'],
+    ['undo requested', timestamp(undoRequested)],
+    ['ended', timestamp(ended)],
     ['hosts', hostNames(f.hosts)],
   ]);
 };
@@ -83,59 +83,59 @@ const stateCard = (lane, k, whole) => {
   const { rest } = run;
   if (!rest) {
     const rows = [
-      ['at', clock(lane.t[k], 1)],
-      ['epoch', known(lane.e[k])],
+      ['at', timestamp(lane.t[k], 1)],
+      ['epoch', orDash(lane.e[k])],
     ];
     return card(title, rows, 'The page is still reading the rest of its data.');
   }
-  const error = lane.d[k] ? ` ± ${lasting(lane.d[k])}` : '';
+  const error = lane.d[k] ? ` ± ${duration(lane.d[k])}` : '';
   const rows = [
     ['op', String(lane.i[k])],
-    ['at', `${clock(lane.t[k], 1)}${error}, for ${lasting(until - lane.t[k])}`],
+    ['at', `${timestamp(lane.t[k], 1)}${error}, for ${duration(until - lane.t[k])}`],
   ];
   if (role >= LOOKING) {
-    const evidence = text(rest.evidence, lane.x[k]);
+    const evidence = lookUp(rest.evidence, lane.x[k]);
     const cut = !whole && evidence.length >= EVIDENCE_MAX;
     rows.push(
-      ['epoch', known(lane.e[k])],
-      ['round', known(lane.r[k])],
-      ['leader', known(lane.l[k])],
-      ['accepted, current', `${known(lane.a[k])}, ${known(lane.c[k])}`],
+      ['epoch', orDash(lane.e[k])],
+      ['round', orDash(lane.r[k])],
+      ['leader id', orDash(lane.l[k])],
+      ['accepted, current epoch', `${orDash(lane.a[k])}, ${orDash(lane.c[k])}`],
       ['last zxid', zxid(lane.zh[k], lane.zl[k])],
-      ['vote', text(rest.texts, lane.v[k])],
+      ['vote', lookUp(rest.texts, lane.v[k])],
       ['evidence', cut ? `${evidence.slice(0, EVIDENCE_MAX)} …` : evidence],
     );
   }
-  return card(title, rows, role === STARTING ? '' : text(rest.texts, lane.w[k]));
+  return card(title, rows, role === STARTING ? '' : lookUp(rest.texts, lane.w[k]));
 };
 
-/* The card of what pointer.js found; `whole`: however long it is. */
-const cardOf = (found, whole) => {
-  if (found.violation) {
-    const { n, promise, t, a, b, message } = found.violation;
-    const bound = ['bound', `${lasting(t - a)}, until ${clock(t)}`];
-    return card(`Violation ${n}: ${promise}`, a === null ? [['at', clock(t)]] : [...spanRows(a, b), bound], message);
+/* The card of a hit of pointer.js. `whole`: do not shorten it. */
+const cardOf = (hit, whole) => {
+  if (hit.violation) {
+    const { n, promise, t, a, b, message } = hit.violation;
+    const bound = ['time bound', `${duration(t - a)}, until ${timestamp(t)}`];
+    return card(`Violation ${n}: ${promise}`, a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), bound], message);
   }
-  if (found.message !== undefined) return messageCard(found.message);
-  if (found.deaf) return deafCard(found.lane, found.deaf);
-  if (found.phase)
-    return card(`Phase ${found.phase.name}`, [
-      ['from', clock(found.phase.t)],
-      ['with', found.phase.more],
+  if (hit.message !== undefined) return messageCard(hit.message);
+  if (hit.blocked) return blockedCard(hit.lane, hit.blocked);
+  if (hit.phase)
+    return card(`Phase of the run: ${hit.phase.name}`, [
+      ['from', timestamp(hit.phase.t)],
+      ['details', hit.phase.details],
     ]);
-  if (found.gap) return card('No established leader', spanRows(...found.gap));
-  if (found.reign) return reignCard(found.reign);
-  if (found.fault) return faultCard(found.fault, found.lane);
-  return stateCard(found.lane, found.k, whole);
+  if (hit.gap) return card('No established leader', spanRows(...hit.gap));
+  if (hit.leadership) return leadershipCard(hit.leadership);
+  if (hit.fault) return faultCard(hit.fault, hit.lane);
+  return stateCard(hit.lane, hit.k, whole);
 };
 
 export const hideTip = () => {
   tip.hidden = true;
 };
-export const showTip = (found, x, y) => {
-  tip.hidden = !found;
-  if (!found) return;
-  tip.replaceChildren(cardOf(found, false));
+export const showTip = (hit, x, y) => {
+  tip.hidden = !hit;
+  if (!hit) return;
+  tip.replaceChildren(cardOf(hit, false));
   const width = tip.offsetWidth;
   tip.style.left = `${Math.max(4, x + 16 + width > size.width ? x - width - 12 : x + 16)}px`;
   tip.style.top = `${canvas.offsetTop + y + 18}px`;
@@ -149,19 +149,19 @@ const opOf = ({ lane, k, fault }) => {
   if (k !== undefined) return run.rest ? lane.i[k] : null;
   return fault ? fault.i : null;
 };
-/* Keeps the card of what was found below the timeline, with links; null: none. */
-export const pin = (found) => {
-  pinned.hidden = !found;
+/* Pins the card of a hit below the timeline, with links; null: none. */
+export const pin = (hit) => {
+  pinned.hidden = !hit;
   pinned.replaceChildren();
-  if (!found) return;
+  if (!hit) return;
   const links = element('p', undefined, 'links');
-  const op = opOf(found);
+  const op = opOf(hit);
   if (op !== null) links.append(opLink(op, `line ${op + 1} of the history`));
-  const target = targetOf(found);
+  const target = targetOf(hit);
   if (target) {
     const link = element('a', target[1]);
     link.href = `#${target[0]}`;
     links.append(link);
   }
-  pinned.append(cardOf(found, true), links);
+  pinned.append(cardOf(hit, true), links);
 };

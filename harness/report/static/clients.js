@@ -1,6 +1,6 @@
 /* The lane below the servers': the clients' writes, those that were acknowledged upwards, the others downwards. */
-import { pen, size } from './canvas.js';
-import { colours } from './colours.js';
+import { ctx, size } from './canvas.js';
+import { colors } from './colors.js';
 import { lastAtMost } from './columns.js';
 import { run } from './run.js';
 import { view, xOf } from './view.js';
@@ -25,22 +25,22 @@ export const drawClients = (top) => {
   const middle = top + 24;
   const up = 20 / most;
   const down = 12 / most;
-  pen.fillStyle = colours.line;
-  pen.fillRect(size.gutter, middle, size.width - size.gutter, 1);
+  ctx.fillStyle = colors.line;
+  ctx.fillRect(size.gutter, middle, size.width - size.gutter, 1);
   for (const [at, ok, fail, unknown] of groups) {
     const x = xOf(at * per * bin);
     const width = Math.max(1, xOf((at + 1) * per * bin) - x - 0.6);
-    pen.fillStyle = colours.dim;
-    pen.globalAlpha = 0.6;
-    pen.fillRect(x, middle - ok * up, width, ok * up);
-    pen.globalAlpha = 1;
+    ctx.fillStyle = colors.dim;
+    ctx.globalAlpha = 0.6;
+    ctx.fillRect(x, middle - ok * up, width, ok * up);
+    ctx.globalAlpha = 1;
     if (fail) {
-      pen.fillStyle = colours.bad;
-      pen.fillRect(x, middle + 1, width, fail * down);
+      ctx.fillStyle = colors.bad;
+      ctx.fillRect(x, middle + 1, width, fail * down);
     }
     if (unknown) {
-      pen.fillStyle = colours.fault;
-      pen.fillRect(x, middle + 1 + fail * down, width, unknown * down);
+      ctx.fillStyle = colors.fault;
+      ctx.fillRect(x, middle + 1 + fail * down, width, unknown * down);
     }
   }
 };

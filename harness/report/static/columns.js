@@ -1,4 +1,19 @@
-/* Columns of numbers: read from their differences, and searched. */
+/* Columns of numbers, as report/columns.py writes them: unpacked, summed up from their differences, and searched. */
+import { byId } from './elements.js';
+
+/* The value of a part. This removes its element, so a part can be read only once. */
+export const unpack = (part) => {
+  const holder = byId(`packed-${part}`);
+  const packed = atob(holder.textContent);
+  const bytes = new Uint8Array(packed.length);
+  for (let i = 0; i < packed.length; i++) bytes[i] = packed.charCodeAt(i);
+  holder.remove();
+  const inflate = new DecompressionStream('deflate');
+  const into = inflate.writable.getWriter();
+  into.write(bytes);
+  into.close();
+  return new Response(inflate.readable).json();
+};
 
 /* The numbers whose differences report/columns.py wrote: as a list, or as runs of zeros each before a difference. */
 export const sum = (column) => {
@@ -10,15 +25,15 @@ export const sum = (column) => {
     for (let i = 0; i < differences.length; i++) out[i] = value += differences[i];
     return out;
   }
-  let place = 0;
+  let index = 0;
   for (let i = 0; i < differences.length; i += 2) {
-    out.fill(value, place, (place += differences[i]));
+    out.fill(value, index, (index += differences[i]));
     value += differences[i + 1];
   }
-  return out.fill(value, place);
+  return out.fill(value, index);
 };
 
-/* The last place whose number is <= x, or -1. */
+/* The last index whose number is <= x, or -1. */
 export const lastAtMost = (column, x) => {
   let low = 0;
   let high = column.length;
@@ -30,7 +45,7 @@ export const lastAtMost = (column, x) => {
   return low - 1;
 };
 
-/* The first place from k on whose time is t or later: mostly it is near. */
+/* The first index from k on whose time is t or later: mostly it is near. */
 export const firstFrom = (times, k, t) => {
   const n = times.length;
   let far = 1;
@@ -45,7 +60,7 @@ export const firstFrom = (times, k, t) => {
   return low;
 };
 
-/* A tree over ranks: the places n and above are the ranked items themselves, each place below n names the higher of the
+/* A tree over ranks: the indexes n and above are the ranked items themselves, each index below n names the higher of the
    two under it.  The highest of any stretch is found in as many steps as its length has binary digits. */
 export const peaksOf = (ranks) => {
   const n = ranks.length;
@@ -75,7 +90,7 @@ export const highest = ({ ranks, peaks, n }, a, b) => {
   return best;
 };
 
-/* Gives each item the first row that is free when it begins; answers how many rows there are. */
+/* Gives each item the first row that is free when it begins; returns how many rows there are. */
 export const stacked = (items, from, until, rowsMax) => {
   const ends = [];
   for (const item of items) {

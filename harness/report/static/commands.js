@@ -6,7 +6,7 @@ import { canvas, size } from './canvas.js';
 import { hideTip, pin } from './cards.js';
 import { byId } from './elements.js';
 import { onKeys } from './keys.js';
-import { changeLane, changeReign, nextViolation, step } from './places.js';
+import { changeLane, changeLeadership, nextViolation, step } from './navigation.js';
 import { run } from './run.js';
 import { isShown, showWindow } from './spacetime.js';
 import { pan, schedule, selection, setView, view, xOf, zoom } from './view.js';
@@ -22,8 +22,8 @@ const showAll = () => {
 };
 const left = () => pan(-0.2);
 const right = () => pan(0.2);
-const next = () => changeReign(1);
-const previous = () => changeReign(-1);
+const next = () => changeLeadership(1);
+const previous = () => changeLeadership(-1);
 
 const buttons = { in: zoomIn, out: zoomOut, left, right, all: showAll, next, previous, violation: nextViolation };
 
@@ -32,7 +32,7 @@ export const focusTimeline = () => {
   canvas.focus({ preventScroll: true });
 };
 
-const letGo = () => {
+const clearSelection = () => {
   selection.chosen = selection.marker = null;
   hideTip();
   pin(null);
@@ -56,13 +56,13 @@ const anywhere = {
   v: nextViolation,
 };
 const span = () => view.until - view.from;
-const inSight = (act) => () => {
+const withTimelineInView = (act) => () => {
   if (!byId('timeline').contains(document.activeElement)) focusTimeline();
   act();
 };
-const broughtIntoSight = Object.entries(anywhere).map(([key, act]) => [key, inSight(act)]);
+const globalKeys = Object.entries(anywhere).map(([key, act]) => [key, withTimelineInView(act)]);
 
-export const beginCommands = () => {
+export const bindCommands = () => {
   document.querySelector('#timeline .tools').addEventListener('click', (event) => {
     const name = event.target.dataset.do;
     if (name) buttons[name]();
@@ -78,5 +78,5 @@ export const beginCommands = () => {
     Home: () => setView(0, span()),
     End: () => setView(run.end - span(), run.end),
   });
-  onKeys(document, { ...Object.fromEntries(broughtIntoSight), m: showMessages, Escape: letGo });
+  onKeys(document, { ...Object.fromEntries(globalKeys), m: showMessages, Escape: clearSelection });
 };

@@ -1,14 +1,14 @@
 /* The space-time diagram: a line down the page for each server, an arrow for each message between them.
 
    Time goes down, and not to scale: an instant gets as many lines as its words need so that none covers another,
-   and idle time is pressed together.  A server's line is wide while it leads, and coloured by its epoch.  The
+   and idle time is pressed together.  A server's line is wide while it leads, and colored by its epoch.  The
    diagram is SVG, so that it prints. */
-import { pen, size } from './canvas.js';
+import { ctx, size } from './canvas.js';
 import { lastAtMost } from './columns.js';
 import { svgElement } from './elements.js';
-import { arrival, arrived, fullWords, isRoutine, isVote, messages, messagesIn, shortWords } from './messages.js';
+import { duration, lookUp, timestamp } from './formatting.js';
+import { arrival, arrived, describeMessage, isRoutine, isVote, messageLabel, messages, messagesIn } from './messages.js';
 import { DOWN, FOLLOWING, LOOKING, ROLES, isEstablished, phaseOf, roleOf, run } from './run.js';
-import { clock, lasting, text } from './words.js';
 
 const ARROWS_MAX = 220;
 const STATES_MAX = 120;
@@ -23,14 +23,14 @@ const LABEL_GAP = 4;
 const columnsIn = (boxWidth) => {
   const width = Math.max(boxWidth, COLUMN_MIN * (run.lanes.length + 1)) - 4;
   const step = (width - LEFT - 10) / run.lanes.length;
-  return { width, step, at: (place) => LEFT + step * (place + 0.8) };
+  return { width, step, at: (index) => LEFT + step * (index + 0.8) };
 };
 
 // ---- what there is to draw ----------------------------------------------------------------------------------------
 
 /* The messages of the window, at most ARROWS_MAX, and until when they reach. */
-const messagesOf = (from, until, wanted) => {
-  const all = messagesIn(from, until, wanted, Infinity);
+const messagesOf = (from, until, isIncluded) => {
+  const all = messagesIn(from, until, isIncluded, Infinity);
   const chosen = all.slice(0, ARROWS_MAX);
   const leftOut = all.length - chosen.length;
   return { chosen, leftOut, last: leftOut ? messages.sent[chosen[chosen.length - 1]] : until };
@@ -39,15 +39,15 @@ const messagesOf = (from, until, wanted) => {
 const marksOf = (from, last) => {
   const marks = [];
   for (const lane of run.lanes) {
-    let mine = 0;
-    for (let k = lastAtMost(lane.t, from) + 1; k < lane.n && lane.t[k] <= last && mine < STATES_MAX; k++) {
+    let count = 0;
+    for (let k = lastAtMost(lane.t, from) + 1; k < lane.n && lane.t[k] <= last && count < STATES_MAX; k++) {
       // A transition that changes neither role, phase nor epoch is not worth a line here.
       if (k && lane.s[k] === lane.s[k - 1] && lane.e[k] === lane.e[k - 1]) continue;
-      if (mine && marks[marks.length - 1].t === lane.t[k]) {
+      if (count && marks[marks.length - 1].t === lane.t[k]) {
         marks[marks.length - 1].k = k;
         continue;
       }
-      mine++;
+      count++;
       marks.push({ t: lane.t[k], lane, k });
     }
     for (const { fault } of lane.faults) {
@@ -61,7 +61,7 @@ const marksOf = (from, last) => {
   }
   return marks;
 };
-const stateWords = (lane, k) => {
+const describeState = (lane, k) => {
   const role = roleOf(lane.s[k]);
   if (role < LOOKING) return ROLES[role];
   const phase = ['election', 'discovery', 'sync'][phaseOf(lane.s[k])];
@@ -72,12 +72,12 @@ const stateWords = (lane, k) => {
 // ---- words that do not cover each other ---------------------------------------------------------------------------
 
 /* Words `aside` of a server's line; on its other side if there is no room on the one that is asked for. */
-const label = (t, line, aside, words, columns, { toLeft = false, bold = false, name = 'label' }) => {
-  pen.font = `${bold ? '600 ' : ''}10px ${size.font}`;
-  const wide = pen.measureText(words).width;
-  const isLeft = toLeft ? line - aside - wide >= LEFT : line + aside + wide > columns.width;
+const label = (t, line, aside, text, columns, { toLeft = false, bold = false, name = 'label' }) => {
+  ctx.font = `${bold ? '600 ' : ''}10px ${size.font}`;
+  const extent = ctx.measureText(text).width;
+  const isLeft = toLeft ? line - aside - extent >= LEFT : line + aside + extent > columns.width;
   const x = isLeft ? line - aside : line + aside;
-  return { t, x, words, isLeft, name, left: isLeft ? x - wide : x, right: isLeft ? x : x + wide, row: 0 };
+  return { t, x, text, isLeft, name, left: isLeft ? x - extent : x, right: isLeft ? x : x + extent, row: 0 };
 };
 /* One for all messages that a server sends at once, in one direction, with the same words. */
 const messageLabels = (chosen, from, columns) => {
@@ -86,30 +86,30 @@ const messageLabels = (chosen, from, columns) => {
     if (isRoutine(m)) continue;
     const t = Math.max(from, messages.sent[m]);
     const toLeft = messages.target[m] < messages.source[m];
-    const key = [messages.source[m], t, toLeft, messages.saying[m]].join(' ');
+    const key = [messages.source[m], t, toLeft, messages.content[m]].join(' ');
     const line = columns.at(messages.source[m]);
-    if (!labels.has(key)) labels.set(key, label(t, line, 11, shortWords(m), columns, { toLeft }));
+    if (!labels.has(key)) labels.set(key, label(t, line, 11, messageLabel(m), columns, { toLeft }));
   }
   return [...labels.values()];
 };
 const markLabel = ({ t, lane, k, fault, happens }, columns) => {
-  const words = fault ? `${fault.kind} ${fault.id} ${happens}` : stateWords(lane, k);
+  const text = fault ? `${fault.kind} ${fault.id} ${happens}` : describeState(lane, k);
   const name = fault ? 'fault' : 'state';
-  return label(t, columns.at(lane.place), 7, words, columns, { toLeft: true, bold: true, name });
+  return label(t, columns.at(lane.index), 7, text, columns, { toLeft: true, bold: true, name });
 };
 /* Where a violation stands: an instant; or where its span begins, where its bound is over, and where it ends. */
 const instantsOf = (v) => {
-  if (v.a === null) return [{ v, t: v.t, words: `✕ ${v.n} ${v.promise}` }];
+  if (v.a === null) return [{ v, t: v.t, text: `✕ ${v.n} ${v.promise}` }];
   return [
-    { v, t: v.a, words: `✕ ${v.n} ${v.lasts || v.promise} from here on` },
-    { v, t: v.t, words: `✕ ${v.n} ${v.promise}: the bound is over` },
-    { v, t: v.b, words: `✕ ${v.n} until here, ${lasting(v.b - v.a)}` },
+    { v, t: v.a, text: `✕ ${v.n} ${v.condition || v.promise} from here on` },
+    { v, t: v.t, text: `✕ ${v.n} ${v.promise}: the time bound runs out` },
+    { v, t: v.b, text: `✕ ${v.n} until here, ${duration(v.b - v.a)}` },
   ];
 };
-const violationLabel = ({ t, words }, columns) =>
-  label(t, LEFT, 0, words, columns, { bold: true, name: 'broken' });
+const violationLabel = ({ t, text }, columns) =>
+  label(t, LEFT, 0, text, columns, { bold: true, name: 'broken' });
 
-/* Gives each label the lowest row above its instant where no other of that instant stands; answers how many rows each
+/* Gives each label the lowest row above its instant where no other of that instant stands; returns how many rows each
    instant has. */
 const stackLabels = (labels) => {
   const rowsAt = new Map();
@@ -156,12 +156,12 @@ const drawGrid = ({ times, downs }, width) => {
     above = y;
     grid.append(
       svgElement('line', { class: 'grid', x1: LEFT - 6, x2: width, y1: y, y2: y }),
-      svgElement('text', { class: 'when', x: LEFT - 10, y: y + 3.5 }, clock(t, 1e3)),
+      svgElement('text', { class: 'when', x: LEFT - 10, y: y + 3.5 }, timestamp(t, 1e3)),
     );
   });
   return grid;
 };
-const drawLife = (lane, x, from, last, scale) => {
+const drawLifeline = (lane, x, from, last, scale) => {
   const life = svgElement('g', {});
   for (let k = Math.max(0, lastAtMost(lane.t, from)); k < lane.n && lane.t[k] <= last; k++) {
     const y0 = scale.at(Math.max(from, lane.t[k]));
@@ -174,8 +174,8 @@ const drawLife = (lane, x, from, last, scale) => {
     }
     const leads = isEstablished(lane.s[k]);
     const half = leads ? 5 : role >= FOLLOWING ? 3 : 1.5;
-    const colour = role >= FOLLOWING && lane.e[k] >= 0 ? ` e${lane.e[k] % 6}` : '';
-    const name = `life${colour}${leads ? ' leads' : ''}`;
+    const color = role >= FOLLOWING && lane.e[k] >= 0 ? ` e${lane.e[k] % 6}` : '';
+    const name = `life${color}${leads ? ' leads' : ''}`;
     life.append(svgElement('rect', { class: name, x: x - half, y: y0, width: 2 * half, height: y1 - y0 }));
   }
   return life;
@@ -197,9 +197,9 @@ const drawArrow = (m, from, last, columns, scale) => {
   const y1 = whole ? scale.at(arrival(m)) : y0 + 9;
   const kind = isRoutine(m) ? 'routine' : isVote(m) ? 'vote' : 'packet';
   const arrow = svgElement('g', { class: `message ${kind}${arrived(m) ? '' : ' lost'}` });
-  const came = arrived(m) ? `arrived ${lasting(messages.took[m])} later` : 'never arrived';
+  const fate = arrived(m) ? `arrived ${duration(messages.took[m])} later` : 'never arrived';
   arrow.append(
-    svgElement('title', {}, `${fullWords(m)}. Sent at ${clock(messages.sent[m], 1)}, ${came}`),
+    svgElement('title', {}, `${describeMessage(m)}. Sent at ${timestamp(messages.sent[m], 1)}, ${fate}`),
     svgElement('line', { x1: x0, y1: y0, x2: x1, y2: y1 }),
     arrived(m)
       ? headOf(x0, y0, x1, y1, isVote(m))
@@ -208,15 +208,15 @@ const drawArrow = (m, from, last, columns, scale) => {
   return arrow;
 };
 const drawMark = ({ t, lane, k, fault, happens }, columns, scale) => {
-  const x = columns.at(lane.place);
+  const x = columns.at(lane.index);
   const y = scale.at(t);
   const leads = !fault && isEstablished(lane.s[k]);
   const mark = svgElement('g', { class: `mark${fault ? ' fault' : leads ? ' leads' : ''}` });
-  const words = fault
-    ? `${fault.says}: ${happens} at ${clock(t, 1)}`
-    : `${lane.host.name} at ${clock(t, 1)}, op ${lane.i[k]}: ${text(run.rest.texts, lane.w[k])}`;
+  const text = fault
+    ? `${fault.description}: ${happens} at ${timestamp(t, 1)}`
+    : `${lane.host.name} at ${timestamp(t, 1)}, op ${lane.i[k]}: ${lookUp(run.rest.texts, lane.w[k])}`;
   mark.append(
-    svgElement('title', {}, words),
+    svgElement('title', {}, text),
     fault
       ? svgElement('rect', { x: x - 4, y: y - 4, width: 8, height: 8 })
       : svgElement('circle', { cx: x, cy: y, r: 4 }),
@@ -229,7 +229,7 @@ const drawViolation = ({ v, t }, width, scale) => {
   mark.append(svgElement('title', {}, v.message), svgElement('line', { x1: LEFT - 6, x2: width, y1: y, y2: y }));
   return mark;
 };
-const drawLabel = ({ t, x, words, isLeft, name, row }, scale) =>
+const drawLabel = ({ t, x, text, isLeft, name, row }, scale) =>
   svgElement(
     'text',
     {
@@ -238,25 +238,25 @@ const drawLabel = ({ t, x, words, isLeft, name, row }, scale) =>
       y: scale.at(t) - 3.5 - row * LINE,
       'text-anchor': isLeft ? 'end' : 'start',
     },
-    words,
+    text,
   );
 
-/* Draws the window into `box`, with the messages that are wanted.  Answers how many messages there are in it
+/* Draws the window into `box`, with the messages that pass the filter.  Returns how many messages there are in it
    (`shown`), how many of those never arrived (`lost`), how many are left out, and until when the diagram goes
    (`last`). */
-export const drawDiagram = (box, from, until, isWanted) => {
-  const { chosen, leftOut, last } = messagesOf(from, until, isWanted);
+export const drawDiagram = (box, from, until, isIncluded) => {
+  const { chosen, leftOut, last } = messagesOf(from, until, isIncluded);
   const columns = columnsIn(box.clientWidth || 0);
   const marks = marksOf(from, last);
-  const broken = run.violations.flatMap(instantsOf).filter(({ t }) => t >= from && t <= last);
+  const violations = run.violations.flatMap(instantsOf).filter(({ t }) => t >= from && t <= last);
   const labels = [
     ...messageLabels(chosen, from, columns),
     ...marks.map((mark) => markLabel(mark, columns)),
-    ...broken.map((v) => violationLabel(v, columns)),
+    ...violations.map((v) => violationLabel(v, columns)),
   ];
   const starts = chosen.map((m) => Math.max(from, messages.sent[m]));
   const ends = chosen.filter((m) => arrived(m) && arrival(m) <= last).map(arrival);
-  const instants = [from, last, ...starts, ...ends, ...marks.map(({ t }) => t), ...broken.map(({ t }) => t)];
+  const instants = [from, last, ...starts, ...ends, ...marks.map(({ t }) => t), ...violations.map(({ t }) => t)];
   const scale = scaleOf(instants, stackLabels(labels));
 
   const { width } = columns;
@@ -265,13 +265,13 @@ export const drawDiagram = (box, from, until, isWanted) => {
   const svg = svgOf(scale.bottom, 'body');
   svg.append(drawGrid(scale, width));
   for (const lane of run.lanes) {
-    const x = columns.at(lane.place);
+    const x = columns.at(lane.index);
     heads.append(svgElement('text', { class: 'host', x, y: HEADS - 10 }, lane.host.name));
-    svg.append(drawLife(lane, x, from, last, scale));
+    svg.append(drawLifeline(lane, x, from, last, scale));
   }
   svg.append(...chosen.map((m) => drawArrow(m, from, last, columns, scale)));
   svg.append(...marks.map((mark) => drawMark(mark, columns, scale)));
-  svg.append(...broken.map((v) => drawViolation(v, width, scale)));
+  svg.append(...violations.map((v) => drawViolation(v, width, scale)));
   svg.append(...labels.map((one) => drawLabel(one, scale)));
   box.replaceChildren(heads, svg);
   return { shown: chosen.length, lost: chosen.filter((m) => !arrived(m)).length, leftOut, last };

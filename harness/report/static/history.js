@@ -1,8 +1,8 @@
 /* Lines of history.jsonl, those that are in the page: the one that was asked for, and what stands around it. */
 import { lastAtMost } from './columns.js';
 import { byId, element } from './elements.js';
+import { plural } from './formatting.js';
 import { run } from './run.js';
-import { counted } from './words.js';
 
 const LINES_AROUND = 8;
 let lineAt = -1;
@@ -25,12 +25,12 @@ export const showOp = (index) => {
   const first = Math.max(0, nearest - LINES_AROUND);
   for (let n = first; n < Math.min(indexes.length, nearest + LINES_AROUND + 1); n++) {
     const missing = n > first ? indexes[n] - indexes[n - 1] - 1 : 0;
-    if (missing) rows.push(element('li', `⋯ ${counted(missing, 'line')} only in history.jsonl`, 'gap'));
+    if (missing) rows.push(element('li', `⋯ ${plural(missing, 'line')} only in history.jsonl`, 'gap'));
     rows.push(lineRow(n, index));
   }
   byId('lines').replaceChildren(...rows);
   byId('op-number').value = index;
-  byId('viewer-says').textContent =
+  byId('viewer-status').textContent =
     indexes[nearest] === index
       ? `Op ${index} is line ${index + 1} of history.jsonl.`
       : `Op ${index} (line ${index + 1}) is not in this page; these are the nearest lines.`;
@@ -40,7 +40,7 @@ const moveLines = (by) => {
   const { i } = run.rest.ops;
   showOp(i[Math.max(0, Math.min(i.length - 1, lineAt + by * LINES_AROUND))]);
 };
-export const beginHistory = () => {
+export const initHistory = () => {
   showOp(run.violations.length ? run.violations[0].op : 0);
   document.querySelector('#viewer .tools').addEventListener('click', (event) => {
     const by = Number(event.target.dataset.lines);

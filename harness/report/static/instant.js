@@ -1,34 +1,34 @@
-/* Who hears whom at one instant: a graph of arrows, and the same as a table.
+/* The links between servers at one instant: as a graph, and as a table.
 
-   An arrow from n1 to n3 says that n3 hears n1; dashed, that the link is disturbed; a red stub with a bar, that what n1
-   sends does not arrive.  Of more than SERVERS_MAX servers only the links that are disturbed or cut are drawn. */
+   An arrow from n1 to n3 means that n3 receives from n1, and a dashed one that the link is degraded.  A red stub with a
+   bar means that the link is cut.  Above SERVERS_MAX servers, only links that are degraded or cut are drawn. */
+import { clusterAt, describeLinks, describeState, isDown, possibly } from './connectivity.js';
 import { byId, element, svgElement } from './elements.js';
-import { deafWords, isGone, perhaps, stateWords, worldAt } from './hearing.js';
+import { timestamp } from './formatting.js';
 import { FOLLOWING, LOOKING, STARTING, run, stateOf } from './run.js';
 import { schedule, selection } from './view.js';
-import { clock } from './words.js';
 
 const SERVERS_MAX = 12;
 const SIZE = 300;
 const NODE = 19;
 
-const spotOf = (n) => {
+const positionOf = (n) => {
   const turn = -Math.PI / 2 + (2 * Math.PI * n) / run.lanes.length;
   const far = run.lanes.length > 2 ? 108 : 80;
   return [SIZE / 2 + far * Math.cos(turn), SIZE / 2 + 4 + far * Math.sin(turn)];
 };
 /* Small nodes, where there are many. */
-const shrunk = () => (run.lanes.length > 8 ? Math.max(0.35, 8 / run.lanes.length) : 1);
+const nodeScale = () => (run.lanes.length > 8 ? Math.max(0.35, 8 / run.lanes.length) : 1);
 
-const linkWords = (hearer, sender, cut, poor) => {
-  const [one, other] = [hearer.host.name, sender.host.name];
-  if (cut) return `${one} hears nothing from ${other}${perhaps(cut)}`;
-  return poor ? `${one} hears ${other} over a bad link${perhaps(poor)}` : `${one} hears ${other}`;
+const describeLink = (receiver, sender, cut, poor) => {
+  const [one, other] = [receiver.host.name, sender.host.name];
+  if (cut) return `${one} receives nothing from ${other}${possibly(cut)}`;
+  return poor ? `${one} has a degraded link from ${other}${possibly(poor)}` : `${one} receives from ${other}`;
 };
-const linkShape = (hearer, sender, cut) => {
-  const node = NODE * shrunk();
-  const [ax, ay] = spotOf(sender.place);
-  const [bx, by] = spotOf(hearer.place);
+const linkShape = (receiver, sender, cut) => {
+  const node = NODE * nodeScale();
+  const [ax, ay] = positionOf(sender.index);
+  const [bx, by] = positionOf(receiver.index);
   const long = Math.hypot(bx - ax, by - ay);
   const ux = (bx - ax) / long;
   const uy = (by - ay) / long;
@@ -51,95 +51,95 @@ const linkShape = (hearer, sender, cut) => {
   const right = `L${x1 - ux * 3 + uy * 3} ${y1 - uy * 3 - ux * 3}`;
   return [svgElement('line', { x1: x0, y1: y0, x2: x1, y2: y1 }), svgElement('path', { d: `${tip}${left}${right}Z` })];
 };
-const drawLinks = (t, world) => {
+const drawLinks = (t, cluster) => {
   const links = svgElement('g', {});
-  const here = run.lanes.filter((lane) => !isGone(lane, t, world));
-  for (const hearer of here) {
+  const here = run.lanes.filter((lane) => !isDown(lane, t, cluster));
+  for (const receiver of here) {
     for (const sender of here) {
-      if (hearer === sender) continue;
-      const cut = world.has('drops', hearer.place, sender.place);
-      const poor = world.has('degraded', hearer.place, sender.place);
+      if (receiver === sender) continue;
+      const cut = cluster.has('drops', receiver.index, sender.index);
+      const poor = cluster.has('degraded', receiver.index, sender.index);
       if (!cut && !poor && run.lanes.length > SERVERS_MAX) continue;
       const name = cut ? `cut${cut === 1 ? ' unsure' : ''}` : poor ? 'poor' : 'whole';
       const link = svgElement('g', { class: name });
-      link.append(svgElement('title', {}, linkWords(hearer, sender, cut, poor)), ...linkShape(hearer, sender, cut));
+      link.append(svgElement('title', {}, describeLink(receiver, sender, cut, poor)), ...linkShape(receiver, sender, cut));
       links.append(link);
     }
   }
   return links;
 };
 
-const nodeWords = (gone, role, epoch) => {
+const nodeLabel = (gone, role, epoch) => {
   if (gone) return 'down';
   if (role === LOOKING) return 'LOOK';
-  if (role === STARTING) return 'starts';
+  if (role === STARTING) return 'start';
   return epoch >= 0 ? String(epoch) : '–';
 };
-const drawNode = (lane, t, world) => {
-  const small = shrunk();
+const drawNode = (lane, t, cluster) => {
+  const small = nodeScale();
   const radius = NODE * small;
-  const [x, y] = spotOf(lane.place);
+  const [x, y] = positionOf(lane.index);
   const { role, established, epoch } = stateOf(lane, t);
-  const gone = isGone(lane, t, world);
+  const gone = isDown(lane, t, cluster);
   const leads = established && !gone;
-  const isIn = isInMajority(lane, world);
+  const isIn = isInMajority(lane, cluster);
   const names = ['node', gone && 'down', leads && 'leading', isIn && 'due'];
   const node = svgElement('g', { class: names.filter(Boolean).join(' ') });
-  node.append(svgElement('title', {}, `${lane.host.name}: ${stateWords(lane, t, world).join(', ')}`));
+  node.append(svgElement('title', {}, `${lane.host.name}: ${describeState(lane, t, cluster).join(', ')}`));
   if (isIn) node.append(svgElement('circle', { class: 'ring', cx: x, cy: y, r: radius + 5 }));
-  const coloured = !gone && role >= FOLLOWING && epoch >= 0;
-  const body = `body${coloured ? ` e${epoch % 6}` : ''}${coloured && !established ? ' pale' : ''}`;
+  const colored = !gone && role >= FOLLOWING && epoch >= 0;
+  const body = `body${colored ? ` e${epoch % 6}` : ''}${colored && !established ? ' pale' : ''}`;
   node.append(svgElement('circle', { class: body, cx: x, cy: y, r: radius }));
   const bar = (aside) => `M${x + aside} ${y - radius + 3}V${y + radius - 3}`;
-  if (world.has('paused', lane.place)) node.append(svgElement('path', { class: 'pause', d: `${bar(-5)}${bar(5)}` }));
+  if (cluster.has('paused', lane.index)) node.append(svgElement('path', { class: 'pause', d: `${bar(-5)}${bar(5)}` }));
   const crown = `M${x - 8} ${y - radius - 3}l-1 -9 5 3.5 4 -6 4 6 5 -3.5 -1 9z`;
   if (leads) node.append(svgElement('path', { class: 'crown', d: crown }));
   node.append(svgElement('text', { x, y: small < 1 ? y + 3 : y - 1.5, class: 'name' }, lane.host.name));
-  if (small === 1) node.append(svgElement('text', { x, y: y + 10, class: 'epoch' }, nodeWords(gone, role, epoch)));
+  if (small === 1) node.append(svgElement('text', { x, y: y + 10, class: 'epoch' }, nodeLabel(gone, role, epoch)));
   return node;
 };
-const isInMajority = (lane, world) => Boolean(world.majority && world.majority.includes(lane.place));
+const isInMajority = (lane, cluster) => Boolean(cluster.majority && cluster.majority.includes(lane.index));
 
-const drawGraph = (t, world) => {
+const drawGraph = (t, cluster) => {
   const svg = svgElement('svg', {
     viewBox: `0 0 ${SIZE} ${SIZE}`,
     role: 'img',
-    'aria-label': `Who hears whom at ${clock(t)}, as in the table below`,
+    'aria-label': `Links and servers at ${timestamp(t)}, as in the table below`,
   });
   const nodes = svgElement('g', {});
-  nodes.append(...run.lanes.map((lane) => drawNode(lane, t, world)));
-  svg.append(drawLinks(t, world), nodes);
+  nodes.append(...run.lanes.map((lane) => drawNode(lane, t, cluster)));
+  svg.append(drawLinks(t, cluster), nodes);
   byId('graph').replaceChildren(svg);
 };
-const drawTable = (t, world) => {
+const drawTable = (t, cluster) => {
   const rows = run.lanes.map((lane) => {
     const row = element('tr');
     const name = element('th', lane.host.name);
-    const words = stateWords(lane, t, world);
+    const text = describeState(lane, t, cluster);
     name.scope = 'row';
-    if (isInMajority(lane, world)) name.append(element('span', ' ●', 'due'));
-    const deaf = words[0] === 'down' ? '' : deafWords(lane, world) || '–';
-    row.append(name, element('td', words.join(', ')), element('td', deaf));
+    if (isInMajority(lane, cluster)) name.append(element('span', ' ●', 'due'));
+    const blocked = text[0] === 'down' ? '' : describeLinks(lane, cluster) || '–';
+    row.append(name, element('td', text.join(', ')), element('td', blocked));
     return row;
   });
   document.querySelector('#instant-table tbody').replaceChildren(...rows);
 };
-const majorityWords = (world) => {
-  if (!world.known) return 'This page does not have what was in force then; the history does.';
-  if (!world.majority) return 'No majority is healthy and cleanly cut off from the others, so no leader is due.';
-  const names = world.majority.map((h) => run.lanes[h].host.name).join(' ');
-  if (world.majority.length === run.lanes.length) return `${names} are all healthy, so a leader is due.`;
-  return `${names} are a healthy majority, cleanly cut off from the others, so a leader is due.`;
+const describeMajority = (cluster) => {
+  if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
+  if (!cluster.majority) return 'No majority is up, fully connected and cleanly separated from the rest, so no leader is required.';
+  const names = cluster.majority.map((h) => run.lanes[h].host.name).join(' ');
+  if (cluster.majority.length === run.lanes.length) return `${names} are all up and connected, so they must have a leader.`;
+  return `${names} are a majority that is up and connected, so they must have a leader.`;
 };
 
 let shown = -1;
 export const drawInstant = (t) => {
   if (t === shown || !run.lanes.length) return;
   shown = t;
-  const world = worldAt(t);
-  byId('instant-says').textContent = `At ${clock(t)}. ${majorityWords(world)}`;
-  drawGraph(t, world);
-  drawTable(t, world);
+  const cluster = clusterAt(t);
+  byId('instant-status').textContent = `At ${timestamp(t)}. ${describeMajority(cluster)}`;
+  drawGraph(t, cluster);
+  drawTable(t, cluster);
 };
 export const setInstant = (t) => {
   selection.instant = Math.max(0, Math.min(run.end, t));

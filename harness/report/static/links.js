@@ -1,8 +1,8 @@
-/* The page's own links: to ops, times, violations; parts that are laid down later; buttons that copy. */
+/* The page's own links: to ops, times, violations; parts that are inserted later; buttons that copy. */
 import { focusTimeline } from './commands.js';
 import { byId } from './elements.js';
 import { showOp } from './history.js';
-import { goToTime, goToViolation } from './places.js';
+import { goToTime, goToViolation } from './navigation.js';
 
 const COPIED_MS = 1500;
 
@@ -55,25 +55,25 @@ const openTarget = () => {
   for (let e = folded; e; e = e.parentElement.closest('details')) e.open = true;
   if (folded) target.scrollIntoView();
 };
-export const followLinks = () => {
+export const bindLinks = () => {
   document.addEventListener('click', follow);
   document.addEventListener('click', copy);
   window.addEventListener('hashchange', openTarget);
 };
 
 /* A noscript of class `later` holds a part of this page as the parser would have read it: its text, escaped where a
-   host wrote it, is laid down in its place. */
-const layDown = (block) => {
+   host wrote it, is inserted in its place. */
+const insertBlock = (block) => {
   block.insertAdjacentHTML('afterend', block.textContent);
   block.remove();
 };
-const stillToLay = () => document.querySelectorAll('noscript.later');
-export const layAllNow = () => stillToLay().forEach(layDown);
+const deferredBlocks = () => document.querySelectorAll('noscript.later');
+export const insertDeferredNow = () => deferredBlocks().forEach(insertBlock);
 /* One after the other, each when `pause` is over. */
-export const layAll = async (pause) => {
-  for (const block of stillToLay()) {
+export const insertDeferred = async (pause) => {
+  for (const block of deferredBlocks()) {
     await pause();
-    if (block.isConnected) layDown(block);
+    if (block.isConnected) insertBlock(block);
   }
   // A link to what has only now come to be is followed again.
   if (location.hash.length > 1 && !document.querySelector(':target')) location.replace(location.hash);

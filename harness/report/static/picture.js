@@ -2,10 +2,10 @@
 
    Bars of at most THIN pixels, of which there may be thousands, are not drawn one by one.  Each pixel of a lane goes to
    the bar of the highest rank on it (`claims`); then all are painted at once, each row stretched to its height. */
-import { pen, size } from './canvas.js';
+import { ctx, size } from './canvas.js';
 
 const holder = document.createElement('canvas');
-const holderPen = holder.getContext('2d', { willReadFrequently: true });
+const holderCtx = holder.getContext('2d', { willReadFrequently: true });
 
 /* `dots`: the pixels of all rows.  `claims`: for each pixel of a row, which bar has it, or -1.
    `levels`: the same for LINES rows of lines. */
@@ -13,7 +13,7 @@ export const picture = { dots: null, claims: null, levels: null };
 export const LINES = 4;
 let image = null;
 
-export const layPicture = (rows) => {
+export const layoutPicture = (rows) => {
   const { width } = size;
   holder.width = width;
   holder.height = rows;
@@ -31,5 +31,5 @@ export const claim = (ranks, k, x0, x1) => {
   for (let x = from; x < until; x++) if (claims[x] < 0 || ranks[k] > ranks[claims[x]]) claims[x] = k;
 };
 
-export const developPicture = () => holderPen.putImageData(image, 0, 0);
-export const drawRow = (row, top, height) => pen.drawImage(holder, 0, row, size.width, 1, 0, top, size.width, height);
+export const flushPicture = () => holderCtx.putImageData(image, 0, 0);
+export const drawRow = (row, top, height) => ctx.drawImage(holder, 0, row, size.width, 1, 0, top, size.width, height);

@@ -6,20 +6,20 @@ import { lastAtMost } from './columns.js';
 import { drawInstant, setInstant } from './instant.js';
 import { faultRowAt } from './lanes.js';
 import { run } from './run.js';
-import { isOnReigns, reignRowAt, spanRowAt } from './timeline.js';
+import { isOnLeaders, leaderRowAt, spanRowAt } from './timeline.js';
 import { pan, schedule, selection, setView, timeAt, view, xOf, zoom } from './view.js';
 
-const reignOrGap = (y, t) => {
-  const row = reignRowAt(y);
-  const here = run.reigns.filter((r) => r.a <= t && t <= r.b);
-  if (here.length) return { reign: here.find((r) => r.row === row) || here[0] };
-  const gap = run.empty.find(([a, b]) => a <= t && t <= b);
+const leadershipOrOutage = (y, t) => {
+  const row = leaderRowAt(y);
+  const here = run.leaderships.filter((r) => r.a <= t && t <= r.b);
+  if (here.length) return { leadership: here.find((r) => r.row === row) || here[0] };
+  const gap = run.outages.find(([a, b]) => a <= t && t <= b);
   return gap ? { gap } : null;
 };
 const inLane = (lane, x, y, t) => {
-  if (lane.deafHeight && y > lane.deafTop - 1 && y <= lane.faultsTop) {
-    const deaf = lane.deaf.filter((d) => d.a <= t && t <= d.b);
-    if (deaf.length) return { deaf, lane };
+  if (lane.blockedHeight && y > lane.blockedTop - 1 && y <= lane.faultsTop) {
+    const blocked = lane.blocked.filter((d) => d.a <= t && t <= d.b);
+    if (blocked.length) return { blocked, lane };
   }
   if (y > lane.faultsTop - 1) {
     const row = faultRowAt(lane, y);
@@ -27,13 +27,13 @@ const inLane = (lane, x, y, t) => {
       const x0 = xOf(times[0]);
       return x0 - 2 <= x && x <= Math.max(xOf(times[3]), x0 + 2) + 2;
     };
-    const found = lane.faults.find((f) => f.row === row && covers(f.fault));
-    if (found) return { fault: found.fault, lane };
+    const hit = lane.faults.find((f) => f.row === row && covers(f.fault));
+    if (hit) return { fault: hit.fault, lane };
   }
   const k = lastAtMost(lane.t, t);
   return k < 0 ? null : { lane, k };
 };
-/* What is at a place of the canvas: one of violation, message, deaf, phase, gap, reign, fault, lane and k; or null. */
+/* What is at a place of the canvas: one of violation, message, blocked, phase, gap, leadership, fault, lane and k; or null. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);
@@ -46,14 +46,14 @@ const findAt = (x, y) => {
     const span = run.spans.find((v) => v.row === spanRow && v.a <= t && t <= v.b);
     return span ? { violation: span } : null;
   }
-  if (isOnReigns(y)) return reignOrGap(y, t);
+  if (isOnLeaders(y)) return leadershipOrOutage(y, t);
   const lane = run.lanes.find((l) => y >= l.y - 3 && y <= l.y + l.height);
   if (lane) return inLane(lane, x, y, t);
   const phase = y >= AXIS && y < AXIS + PHASE && run.phases.findLast((p) => p.t <= t);
   return phase ? { phase } : null;
 };
 
-const placeIn = (event) => {
+const pointIn = (event) => {
   const box = canvas.getBoundingClientRect();
   return [event.clientX - box.left, event.clientY - box.top];
 };
@@ -62,7 +62,7 @@ let held = null;
 
 const press = (event) => {
   if (event.button) return;
-  const [x, y] = placeIn(event);
+  const [x, y] = pointIn(event);
   if (x < size.gutter) return;
   canvas.setPointerCapture(event.pointerId);
   held = { x, from: view.from, until: view.until, moved: false, choosing: event.shiftKey || y < AXIS };
@@ -83,7 +83,7 @@ const drag = (x) => {
 };
 const move = (event) => {
   if (event.movementX || event.movementY) armed = true;
-  const [x, y] = placeIn(event);
+  const [x, y] = pointIn(event);
   if (held) {
     drag(x);
     return;
@@ -100,12 +100,12 @@ const release = (event) => {
   const { choice } = selection;
   if (choice) setView(Math.min(choice.a, choice.b), Math.max(choice.a, choice.b));
   else if (!held.moved && event.type === 'pointerup') {
-    const [x, y] = placeIn(event);
-    const found = findAt(x, y);
-    selection.chosen = found && found.k !== undefined ? found : null;
+    const [x, y] = pointIn(event);
+    const hit = findAt(x, y);
+    selection.chosen = hit && hit.k !== undefined ? hit : null;
     selection.marker = null;
     setInstant(timeAt(x));
-    pin(found);
+    pin(hit);
   }
   held = selection.choice = null;
   schedule();
@@ -124,18 +124,18 @@ const turnWheel = (event) => {
   const isAll = view.until - view.from >= run.end;
   if (Math.abs(along) > Math.abs(event.deltaY) || event.shiftKey) pan((along * unit) / (size.width - size.gutter));
   else if (event.deltaY > 0 && isAll && !event.ctrlKey) return;
-  else zoom(Math.exp(event.deltaY * unit * 0.0018), Math.max(size.gutter, placeIn(event)[0]));
+  else zoom(Math.exp(event.deltaY * unit * 0.0018), Math.max(size.gutter, pointIn(event)[0]));
   event.preventDefault();
   hideTip();
 };
 
-export const followPointer = () => {
+export const bindPointer = () => {
   canvas.addEventListener('pointerdown', press);
   canvas.addEventListener('pointermove', move);
   canvas.addEventListener('pointerup', release);
   canvas.addEventListener('pointercancel', release);
   canvas.addEventListener('pointerleave', leave);
-  canvas.addEventListener('dblclick', (event) => zoom(0.35, placeIn(event)[0]));
+  canvas.addEventListener('dblclick', (event) => zoom(0.35, pointIn(event)[0]));
   canvas.addEventListener('wheel', turnWheel, { passive: false });
   // A page that is being scrolled past the timeline scrolls on: the wheel zooms once the pointer has moved over it.
   window.addEventListener(

@@ -1,16 +1,15 @@
-/* The run that the page is about: hosts, lanes, faults, leaders, who hears whom.
+/* The run that the page is about: hosts, lanes, faults, leaders, connectivity.
 
-   It is empty until begin.js has read it: first what the timeline is drawn from, then the rest, which an op's card, the
+   It is empty until main.js has read it: first what the timeline is drawn from, then the rest, which an op's card, the
    search, the diagram and the history's lines need.
 
    A lane is a host's set of columns, sorted by time (report/columns.py wrote them as differences): `t` the time of a
    transition, `s` its state (see roleOf, phaseOf and isEstablished), `e` the epoch, `l` the leader's sid; with the rest
    also `i` the op, `d` the clock's error, `r` the round, `a` and `c` the accepted and the current epoch, `zh` and `zl`
-   the last zxid, and `v`, `w`, `x` the places of the texts of its vote, reason and evidence.
+   the last zxid, and `v`, `w`, `x` the indexes of the texts of its vote, reason and evidence.
 
    Times are microseconds of the run. */
-import { lastAtMost, peaksOf, stacked, sum } from './columns.js';
-import { unpack } from './packed.js';
+import { lastAtMost, peaksOf, stacked, sum, unpack } from './columns.js';
 
 export const ROLES = ['down', 'starting', 'LOOKING', 'FOLLOWING', 'LEADING', 'OBSERVING'];
 export const PHASES = ['election', 'discovery', 'synchronization', 'broadcast'];
@@ -26,18 +25,18 @@ export const run = {
   hosts: [],
   faults: [],
   phases: [],
-  empty: [],
+  outages: [],
   violations: [], // safety first, each kind by time
   spans: [],
   spanRows: 0,
   end: 1000,
   lanes: [],
-  reigns: [],
-  hearing: null,
+  leaderships: [],
+  connectivity: null,
   clients: null,
   hasClients: false,
   transitions: 0,
-  rest: null, // what an op's card and the history's lines tell, once it is read
+  rest: null, // what cards and the history's lines need, once it is read
 };
 
 export const roleOf = (state) => state % 10;
@@ -46,8 +45,8 @@ export const isEstablished = (state) => state >= 100;
 
 /* Which of the states that share a pixel is drawn: an established leader, then what RANK of its role says. */
 const RANK = [3, 2, 2, 1, 4, 1];
-const laneOf = (columns, place) => {
-  const lane = { place, host: run.hosts[place], faults: [], deaf: [] };
+const laneOf = (columns, index) => {
+  const lane = { index, host: run.hosts[index], faults: [], blocked: [] };
   for (const key in columns) lane[key] = sum(columns[key]);
   const n = (lane.n = lane.t.length);
   lane.ranks = new Uint8Array(n);
@@ -73,19 +72,19 @@ const readFaults = () => {
 };
 
 /* Who was the established leader of which epoch (`e`), on which host (`h`), from when (`a`) to when (`b`). */
-const readReigns = ({ e, h, a, b }) => {
-  const reigns = (run.reigns = e.map((epoch, i) => ({ e: epoch, h: h[i], a: a[i], b: b[i] })));
+const readLeaderships = ({ e, h, a, b }) => {
+  const leaderships = (run.leaderships = e.map((epoch, i) => ({ e: epoch, h: h[i], a: a[i], b: b[i] })));
   stacked(
-    reigns,
+    leaderships,
     (r) => r.a,
     (r) => r.b,
     2,
   );
   const holders = new Map(); // of an epoch, the server; or a set of them, as soon as there is another
   let until = -1;
-  reigns.forEach((r, i) => {
+  leaderships.forEach((r, i) => {
     // Two at once, mostly because the old one has not noticed yet, share the height; any other has it all.
-    const overlaps = r.a < until || (i + 1 < reigns.length && reigns[i + 1].a < r.b);
+    const overlaps = r.a < until || (i + 1 < leaderships.length && leaderships[i + 1].a < r.b);
     r.height = overlaps ? 0.5 : 1;
     if (!overlaps) r.row = 0;
     until = Math.max(until, r.b);
@@ -93,64 +92,64 @@ const readReigns = ({ e, h, a, b }) => {
     if (held === undefined) holders.set(r.e, r.h);
     else if (held !== r.h) holders.set(r.e, new Set(held instanceof Set ? held : [held]).add(r.h));
   });
-  for (const r of reigns) r.shared = r.e >= 0 && holders.get(r.e) instanceof Set ? [...holders.get(r.e)] : null;
+  for (const r of leaderships) r.shared = r.e >= 0 && holders.get(r.e) instanceof Set ? [...holders.get(r.e)] : null;
 };
 
-/* Who hears whom (report/hearing.py): for each lane, from when to when it hears nothing from which other. */
-const readHearing = () => {
-  const { hearing, lanes } = run;
-  for (const key of ['t', 'a', 'l', 'rt', 'rh', 'ru']) hearing[key] = sum(hearing[key]);
+/* For each lane, the intervals in which it receives nothing from another (report/connectivity.py). */
+const readConnectivity = () => {
+  const { connectivity, lanes } = run;
+  for (const key of ['t', 'a', 'l', 'rt', 'rh', 'ru']) connectivity[key] = sum(connectivity[key]);
   const open = new Map();
-  const until = hearing.until === null ? run.end : hearing.until;
-  for (let k = 0; k < hearing.t.length; k++) {
-    const atom = hearing.atoms[hearing.a[k]];
-    const before = open.get(hearing.a[k]);
+  const until = connectivity.until === null ? run.end : connectivity.until;
+  for (let k = 0; k < connectivity.t.length; k++) {
+    const atom = connectivity.atoms[connectivity.a[k]];
+    const before = open.get(connectivity.a[k]);
     if (atom[0] !== 'drops' || !lanes[atom[1]] || typeof atom[2] !== 'number') continue;
-    if (before) before.b = hearing.t[k];
-    open.delete(hearing.a[k]);
-    if (!hearing.l[k]) continue;
-    const deaf = { peer: atom[2], a: hearing.t[k], b: until, level: hearing.l[k] };
-    lanes[atom[1]].deaf.push(deaf);
-    open.set(hearing.a[k], deaf);
+    if (before) before.b = connectivity.t[k];
+    open.delete(connectivity.a[k]);
+    if (!connectivity.l[k]) continue;
+    const blocked = { peer: atom[2], a: connectivity.t[k], b: until, level: connectivity.l[k] };
+    lanes[atom[1]].blocked.push(blocked);
+    open.set(connectivity.a[k], blocked);
   }
 };
 
 /* For each leadership, from when to when its leader could not lead: it was paused, a healthy majority was without
    it, or it stayed too long without a quorum. */
-const readPowerless = () => {
-  const { hearing, reigns } = run;
-  const stretches = [];
-  const until = hearing.until === null ? run.end : hearing.until;
-  hearing.majority.forEach(([t, hosts], k) => {
-    const next = hearing.majority[k + 1];
+const readImpaired = () => {
+  const { connectivity, leaderships } = run;
+  const intervals = [];
+  const until = connectivity.until === null ? run.end : connectivity.until;
+  connectivity.majority.forEach(([t, hosts], k) => {
+    const next = connectivity.majority[k + 1];
     const isOf = (h) => !hosts.includes(h);
-    if (hosts) stretches.push({ a: t, b: next ? next[0] : until, isOf, why: 'outside the majority' });
+    if (hosts) intervals.push({ a: t, b: next ? next[0] : until, isOf, why: 'outside the majority' });
   });
   for (const { a, b, quorumless } of run.violations) {
     const isOf = (h) => quorumless.includes(run.hosts[h].name);
-    if (quorumless && a !== null) stretches.push({ a, b, isOf, why: 'without a quorum' });
+    if (quorumless && a !== null) intervals.push({ a, b, isOf, why: 'without a quorum' });
   }
   const paused = new Map();
-  for (let k = 0; k < hearing.t.length; k++) {
-    const [kind, host] = hearing.atoms[hearing.a[k]];
+  for (let k = 0; k < connectivity.t.length; k++) {
+    const [kind, host] = connectivity.atoms[connectivity.a[k]];
     if (kind !== 'paused') continue;
-    if (paused.has(host)) paused.get(host).b = hearing.t[k];
+    if (paused.has(host)) paused.get(host).b = connectivity.t[k];
     paused.delete(host);
-    if (hearing.l[k] < 2) continue;
-    const stretch = { a: hearing.t[k], b: until, isOf: (h) => h === host, why: 'paused' };
-    paused.set(host, stretch);
-    stretches.push(stretch);
+    if (connectivity.l[k] < 2) continue;
+    const interval = { a: connectivity.t[k], b: until, isOf: (h) => h === host, why: 'paused' };
+    paused.set(host, interval);
+    intervals.push(interval);
   }
-  stretches.sort((one, other) => one.a - other.a);
-  for (const r of reigns) {
-    r.powerless = [];
-    for (const s of stretches) {
+  intervals.sort((one, other) => one.a - other.a);
+  for (const r of leaderships) {
+    r.impaired = [];
+    for (const s of intervals) {
       if (s.a >= r.b || s.b <= r.a || !s.isOf(r.h)) continue;
-      const last = r.powerless[r.powerless.length - 1];
+      const last = r.impaired[r.impaired.length - 1];
       if (last && s.a <= last.b) {
         last.b = Math.max(last.b, Math.min(s.b, r.b));
         if (!last.why.includes(s.why)) last.why = [...last.why, s.why];
-      } else r.powerless.push({ a: Math.max(s.a, r.a), b: Math.min(s.b, r.b), why: [s.why] });
+      } else r.impaired.push({ a: Math.max(s.a, r.a), b: Math.min(s.b, r.b), why: [s.why] });
     }
   }
 };
@@ -175,9 +174,9 @@ export const readTimeline = async () => {
   run.transitions = run.lanes.reduce((n, lane) => n + lane.n, 0);
   run.hasClients = run.clients.n.length > 0;
   readFaults();
-  readReigns(run.reigns);
-  readHearing();
-  readPowerless();
+  readLeaderships(run.leaderships);
+  readConnectivity();
+  readImpaired();
   readSpans();
 };
 export const readRest = async () => {

@@ -2,10 +2,10 @@
 import { lastAtMost } from './columns.js';
 import { drawDiagram } from './diagram.js';
 import { byId } from './elements.js';
+import { plural, timestamp } from './formatting.js';
 import { arrived, isRoutine, messages } from './messages.js';
 import { run } from './run.js';
 import { selection, view } from './view.js';
-import { clock, counted } from './words.js';
 
 const FIRST = 60;
 const SPAN_MAX = 4e6;
@@ -18,15 +18,15 @@ let following = null;
 export const isShown = () => box !== null && shown !== null;
 
 /* Pings and writes are left out, unless they never arrived. */
-const isWanted = (m) => withRoutine.checked || !isRoutine(m) || !arrived(m);
+const isIncluded = (m) => withRoutine.checked || !isRoutine(m) || !arrived(m);
 
 /* The window that ends with FIRST messages before `t`, and goes on a little after it. */
 const around = (t) => {
   let from = t;
-  let found = 0;
-  for (let m = lastAtMost(messages.sent, t); m >= 0 && found < FIRST && t - messages.sent[m] < SPAN_MAX; m--) {
-    if (!isWanted(m)) continue;
-    found++;
+  let count = 0;
+  for (let m = lastAtMost(messages.sent, t); m >= 0 && count < FIRST && t - messages.sent[m] < SPAN_MAX; m--) {
+    if (!isIncluded(m)) continue;
+    count++;
     from = messages.sent[m];
   }
   return [Math.max(0, from - 1e3), Math.min(run.end, t + Math.max(20e3, (t - from) * 0.25))];
@@ -38,22 +38,22 @@ const ofViolation = ({ t, a, b }) => (a === null ? around(t) : [a - (b - a) * 0.
 export const drawSpaceTime = () => {
   if (!isShown() || !run.rest || !run.lanes.length) return;
   const [from, until] = shown;
-  const drawn = drawDiagram(box, from, until, isWanted);
-  const what = `${counted(drawn.shown, 'message')} from ${clock(from)} to ${clock(drawn.last)}`;
+  const drawn = drawDiagram(box, from, until, isIncluded);
+  const summary = `${plural(drawn.shown, 'message')} from ${timestamp(from)} to ${timestamp(drawn.last)}`;
   const lost = drawn.lost ? `; ${drawn.lost} never arrived` : '';
-  const leftOut = drawn.leftOut ? ` ${drawn.leftOut} more, up to ${clock(until)}, are not shown.` : '';
+  const leftOut = drawn.leftOut ? ` ${drawn.leftOut} more, up to ${timestamp(until)}, are not shown.` : '';
   const routine = withRoutine.checked ? '' : ' Pings and writes that arrived are not shown.';
   const how = 'Time runs down the page, not to scale. Point at an arrow to read the message.';
-  box.setAttribute('aria-label', `Space-time diagram of ${what}`);
-  byId('st-says').textContent = `${what}${lost}.${leftOut}${routine} ${how}`;
+  box.setAttribute('aria-label', `Space-time diagram of ${summary}`);
+  byId('st-status').textContent = `${summary}${lost}.${leftOut}${routine} ${how}`;
 };
 const showSpaceTime = (from, until) => {
   clearTimeout(following);
   if (!box) return;
   shown = [Math.max(0, from), Math.min(run.end, until)];
   drawSpaceTime();
-  const broken = box.querySelector('.broken line');
-  box.scrollTop = broken ? broken.getAttribute('y1') - box.clientHeight * 0.7 : 0;
+  const flag = box.querySelector('.broken line');
+  box.scrollTop = flag ? flag.getAttribute('y1') - box.clientHeight * 0.7 : 0;
 };
 /* The timeline's window. */
 export const showWindow = () => showSpaceTime(view.from, view.until);
@@ -76,11 +76,11 @@ const buttons = {
   window: showWindow,
 };
 /* Where to begin: at the first violation; or where the first leader was established; or at the start. */
-export const beginSpaceTime = () => {
+export const initSpaceTime = () => {
   if (!box) return;
   const [violation] = run.violations;
-  const [reign] = run.reigns;
-  showSpaceTime(...(violation ? ofViolation(violation) : around(reign ? reign.a : Math.min(run.end, 1e6))));
+  const [leadership] = run.leaderships;
+  showSpaceTime(...(violation ? ofViolation(violation) : around(leadership ? leadership.a : Math.min(run.end, 1e6))));
   withRoutine.addEventListener('change', drawSpaceTime);
   document.querySelector('#spacetime .tools').addEventListener('click', (event) => {
     const name = event.target.dataset.st;

@@ -8,7 +8,7 @@ export const view = { from: 0, until: run.end };
 
 /* `instant`: that of the graph beside the timeline.  `marker`: a time with a flag, or null.  `cursor`: the time
    under the pointer, or null.  `chosen`: {lane, k}, or null.  `choice`: the window that is being dragged out, {a,
-   b}, or null; `overview` in it: on the strip above.  `violation`: the place of the last one that was gone to, or
+   b}, or null; `overview` in it: on the strip above.  `violation`: the index of the last one visited, or
    -1. */
 export const selection = { instant: 0, marker: null, cursor: null, chosen: null, choice: null, violation: -1 };
 
@@ -16,17 +16,17 @@ export const xOf = (t) => size.gutter + ((t - view.from) / (view.until - view.fr
 export const timeAt = (x) => view.from + ((x - size.gutter) / (size.width - size.gutter)) * (view.until - view.from);
 export const middleOfView = () => (view.from + view.until) / 2;
 
-/* Drawing is asked for as often as anybody likes, and done once a frame, by the painter that timeline.js gives. */
+/* However often it is scheduled, the painter of timeline.js runs once a frame. */
 let paint = () => {};
-let asked = false;
+let scheduled = false;
 export const drawWith = (painter) => {
   paint = painter;
 };
 export const schedule = () => {
-  if (asked) return;
-  asked = true;
+  if (scheduled) return;
+  scheduled = true;
   requestAnimationFrame(() => {
-    asked = false;
+    scheduled = false;
     paint();
   });
 };

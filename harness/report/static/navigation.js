@@ -1,4 +1,4 @@
-/* Going to places of the run: a server's op, a reign, a fault, a violation. */
+/* Moves the timeline to a part of the run: a server's op, a leadership, a fault, a violation. */
 import { pin } from './cards.js';
 import { lastAtMost } from './columns.js';
 import { setInstant } from './instant.js';
@@ -42,27 +42,27 @@ export const changeLane = (by) => {
   }
 };
 
-let reignAt = -1;
-export const goToReign = (n) => {
-  const r = run.reigns[n];
-  const before = run.empty.find(([a, b]) => a <= r.a && r.a <= b);
-  reignAt = n;
+let leadershipAt = -1;
+export const goToLeadership = (n) => {
+  const r = run.leaderships[n];
+  const before = run.outages.find(([a, b]) => a <= r.a && r.a <= b);
+  leadershipAt = n;
   selection.marker = r.a;
   setInstant(r.a);
   show(before && before[0] > 0 ? before[0] : r.a, r.a + Math.min(r.b - r.a, 2e6));
-  pin({ reign: r });
+  pin({ leadership: r });
 };
-export const changeReign = (by) => {
-  const last = run.reigns.length - 1;
+export const changeLeadership = (by) => {
+  const last = run.leaderships.length - 1;
   if (last < 0) return;
-  if (reignAt < 0) goToReign(by > 0 ? 0 : last);
-  else goToReign(Math.min(last, Math.max(0, reignAt + by)));
+  if (leadershipAt < 0) goToLeadership(by > 0 ? 0 : last);
+  else goToLeadership(Math.min(last, Math.max(0, leadershipAt + by)));
 };
 
 export const goToFault = (f) => {
-  const [requested, began, , ended] = f.t;
+  const [requested, started, , ended] = f.t;
   selection.marker = requested;
-  setInstant(Math.max(began, requested));
+  setInstant(Math.max(started, requested));
   show(requested, ended);
   pin({ fault: f, lane: run.lanes[f.hosts[0]] || run.lanes[0] });
 };
@@ -83,10 +83,10 @@ export const goToTime = (t, until = t) => {
 
 /* To a violation by its number in the report. */
 export const goToViolation = (number) => {
-  const found = run.violations.findIndex((v) => v.n === number);
-  if (found < 0) return;
-  const violation = run.violations[found];
-  selection.violation = found;
+  const position = run.violations.findIndex((v) => v.n === number);
+  if (position < 0) return;
+  const violation = run.violations[position];
+  selection.violation = position;
   selection.marker = selection.chosen = null;
   setInstant(violation.t);
   show(violation.a ?? violation.t, violation.b ?? violation.t);

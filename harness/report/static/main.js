@@ -1,19 +1,19 @@
-/* Where the page begins: everything is read, and drawn for the first time.
+/* The entry point: reads the data and draws the page.
 
-   What a reader sees first is there first: the timeline is drawn before the long tables are laid down and before
-   the rest of the data is read.  Both follow at once, in steps between which the page answers. */
-import { beginCommands } from './commands.js';
+   The timeline is drawn first.  The long tables and the rest of the data follow at once, in steps between which the
+   page responds. */
+import { bindCommands } from './commands.js';
 import { byId, element } from './elements.js';
-import { beginFind } from './find.js';
-import { beginHistory } from './history.js';
+import { bindFind } from './find.js';
+import { initHistory } from './history.js';
 import { drawInstant } from './instant.js';
-import { followLinks, layAll } from './links.js';
+import { bindLinks, insertDeferred } from './links.js';
 import { readMessages } from './messages.js';
-import { followOverview } from './overview.js';
-import { followPaper, followSize, redress } from './paper.js';
-import { followPointer } from './pointer.js';
+import { bindOverview } from './overview.js';
+import { bindPointer } from './pointer.js';
 import { readRest, readTimeline, run } from './run.js';
-import { beginSpaceTime } from './spacetime.js';
+import { initSpaceTime } from './spacetime.js';
+import { bindResize, bindTheme, redraw } from './theme.js';
 import { schedule, selection, view } from './view.js';
 
 const nextTask = () =>
@@ -22,7 +22,7 @@ const nextTask = () =>
   });
 /* A page has loaded when all of it is read: whoever prints it as soon as it has (chromium --print-to-pdf) prints all of
    it.  A browser waits for a frame that is still being written.  (In a sandbox, as in `onethrone serve`, no frame is
-   ours.)  Answers what ends the wait. */
+   ours.)  Returns a function that ends the wait. */
 const holdLoad = () => {
   const frame = element('iframe');
   frame.hidden = true;
@@ -38,40 +38,40 @@ const holdLoad = () => {
   };
 };
 const listen = () => {
-  followPointer();
-  followOverview();
-  followLinks();
-  followPaper();
-  beginCommands();
-  beginFind();
+  bindPointer();
+  bindOverview();
+  bindLinks();
+  bindTheme();
+  bindCommands();
+  bindFind();
 };
-const begin = async () => {
+const load = async () => {
   await readTimeline();
   Object.assign(view, { from: 0, until: run.end });
   const [violation] = run.violations;
-  const [reign] = run.reigns;
-  selection.instant = violation ? violation.t : reign ? reign.a : 0;
-  redress();
+  const [leadership] = run.leaderships;
+  selection.instant = violation ? violation.t : leadership ? leadership.a : 0;
+  redraw();
   drawInstant(selection.instant);
-  followSize();
+  bindResize();
   performance.mark('drawn', { detail: { transitions: run.transitions } });
   await nextTask();
   await readMessages();
   await nextTask();
   await readRest();
   schedule();
-  beginSpaceTime();
-  beginHistory();
+  initSpaceTime();
+  initHistory();
 };
-const sayUnread = (error) => {
+const showLoadError = (error) => {
   byId('unread').hidden = false;
   byId('unread').append(` (${error})`);
 };
 const loaded = holdLoad();
 listen();
-begin()
-  .catch(sayUnread)
-  .then(() => layAll(nextTask))
+load()
+  .catch(showLoadError)
+  .then(() => insertDeferred(nextTask))
   .finally(() => {
     performance.mark('ready');
     loaded();

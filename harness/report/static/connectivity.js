@@ -1,0 +1,68 @@
+/* The state of the cluster at one instant: links, servers and the healthy majority.
+
+   It is what the checker knows (report/connectivity.py): an effect is not in force, possibly, or surely. */
+import { BROADCAST, DOWN, FOLLOWING, LEADING, LOOKING, OBSERVING, PHASES, nameOf, run, stateOf } from './run.js';
+
+export const possibly = (level) => (level === 1 ? ' (possibly)' : '');
+
+/* The cluster at `t`: the level of each effect, which servers run, and the healthy majority (null: there is none). */
+export const clusterAt = (t) => {
+  const { connectivity } = run;
+  const levels = new Map();
+  const runs = run.lanes.map(() => null);
+  for (let k = 0; k < connectivity.t.length && connectivity.t[k] <= t; k++) levels.set(connectivity.a[k], connectivity.l[k]);
+  for (let k = 0; k < connectivity.rt.length && connectivity.rt[k] <= t; k++) runs[connectivity.rh[k]] = connectivity.ru[k] === 1;
+  let majority = null;
+  for (const [at, hosts] of connectivity.majority) {
+    if (at > t) break;
+    majority = hosts;
+  }
+  const byKind = {};
+  for (const [atom, level] of levels) {
+    if (!level) continue;
+    const [kind, ...hosts] = connectivity.atoms[atom];
+    (byKind[kind] ||= new Map()).set(hosts.join(' '), level);
+  }
+  const has = (kind, ...hosts) => (byKind[kind] && byKind[kind].get(hosts.join(' '))) || 0;
+  return { runs, majority, has, known: connectivity.until === null || t <= connectivity.until };
+};
+
+export const isDown = (lane, t, cluster) => cluster.runs[lane.index] === false || stateOf(lane, t).role === DOWN;
+
+const describeRole = ({ role, established, epoch, leader }) => {
+  const inEpoch = epoch >= 0 ? ` epoch ${epoch}` : '';
+  if (role === LEADING) return `${established ? 'leads' : 'is elected,'}${inEpoch}`;
+  if (role === LOOKING) return 'LOOKING';
+  if (role !== FOLLOWING && role !== OBSERVING) return 'starting';
+  return `${role === OBSERVING ? 'observes' : 'follows'} ${nameOf(leader)}${inEpoch ? `,${inEpoch}` : ''}`;
+};
+
+/* What a lane's server is at `t`, in words; the first says what it does. */
+export const describeState = (lane, t, cluster) => {
+  const state = stateOf(lane, t);
+  const faults = [];
+  for (const [kind, text] of [
+    ['paused', 'paused'],
+    ['clock', 'clock skewed'],
+    ['disk', 'disk stuck'],
+  ]) {
+    const level = cluster.has(kind, lane.index);
+    if (level) faults.push(`${text}${possibly(level)}`);
+  }
+  if (isDown(lane, t, cluster)) return ['down', ...faults];
+  const inPhase = state.role >= FOLLOWING && state.phase < BROADCAST ? ` in ${PHASES[state.phase]}` : '';
+  return [describeRole(state) + inPhase, ...faults];
+};
+
+/* The servers whose links to a lane's server are cut or degraded. */
+export const describeLinks = (lane, cluster) => {
+  const cut = [];
+  const poor = [];
+  for (const other of run.lanes) {
+    if (other === lane) continue;
+    const drops = cluster.has('drops', lane.index, other.index);
+    if (drops) cut.push(other.host.name + possibly(drops));
+    else if (cluster.has('degraded', lane.index, other.index)) poor.push(other.host.name);
+  }
+  return [cut.join(' '), poor.length ? `degraded: ${poor.join(' ')}` : ''].filter(Boolean).join('; ');
+};
