@@ -1,83 +1,113 @@
-"""`onethrone report PATH`: the report of a run from its history alone, as a page, or as Markdown for an issue."""
+"""`onethrone report PATH`: a run as a page, as Markdown for an issue, or in the format of another tool."""
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
+import sys
+from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import IO
 
 import click
 
-from onethrone.checker.history import HistoryError, locate
+from onethrone.checker.history import HistoryError
+from onethrone.checker.verdict import check
 from onethrone.harness import UsageError
-from onethrone.harness.cli.options import RunPath
+from onethrone.harness.cli.options import RunPath, Seconds
 from onethrone.harness.common import files
 from onethrone.harness.common.rerun import report_path, rerun_command
+from onethrone.harness.common.terminal import OutputLost
+from onethrone.harness.export.formats import EXPORT_FORMATS, export
+from onethrone.harness.report.markdown import run_markdown
 from onethrone.harness.report.page import write_report
 from onethrone.harness.results import folder as folders
+
+FORMATS = ("html", "md", *EXPORT_FORMATS)
 
 
 @click.command()
 @click.argument("path", type=RunPath(or_campaign=True))
-@click.option(
-    "--to",
-    "form",
-    type=click.Choice(["html", "md"]),
-    default="html",
-    help="md: print a run or a campaign as Markdown, for an issue tracker.",
-)
+@click.option("--to", "form", type=click.Choice(FORMATS), default="html", help="The format. Default: html.")
 @click.option(
     "--out",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="The file to write. Default: report.html in the run's folder; for Markdown, standard output.",
+    help="Write to this file. Default: report.html in the run's folder for html, standard output for the others.",
 )
 @click.option(
     "--group",
     metavar="NAME",
-    help="Show this group on the timeline, in a run with many leaders. Default: the group of the first violation.",
+    help="For html: show this group on the timeline, in a run with many leaders. "
+    "Default: the group of the first violation.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
-def report(path: Path, form: str, out: Path | None, group: str | None, as_json: bool) -> None:
-    """Write a run's HTML report again, and print its path.
+@click.option("--since", type=Seconds(min=0), help="For shiviz: start at this second of the run.")
+@click.option("--until", type=Seconds(min=0), help="For shiviz: stop at this second of the run.")
+@click.option("--json", "as_json", is_flag=True, help="For html and md: print the result as one JSON object.")
+def report(
+    path: Path, form: str, out: Path | None, group: str | None, since: float | None, until: float | None, as_json: bool
+) -> None:
+    """Write a run's report, or export the run to another tool.
 
     \b
-      onethrone report results/latest
-      onethrone report results/latest --to md     what broke, for an issue
+      onethrone report results/latest                 a page; prints its path
+      onethrone report results/latest --to md         for an issue tracker
+      onethrone report results/latest --to edn        for Jepsen's checkers
+      onethrone report results/latest --to perfetto   for ui.perfetto.dev
+      onethrone report results/latest --to shiviz --since 9 --until 12
 
-    PATH is a run's folder, a bare history.jsonl, or a campaign's folder.  A run's history is judged again.  The exit
-    code says only whether the report was written.
+    PATH is a run's folder, a history.jsonl or, for html and md, a campaign's folder.  For html and md, the history is
+    checked again.  The exit code says only whether the report was written.
     """
-    from onethrone.checker.verdict import check
-
-    if group is not None and form == "md":
-        raise UsageError("Markdown has no timeline", where="--group", remedy="Leave out --group or --to md.")
+    _check_options(form, group, since, until, as_json)
     try:
-        if form == "md":
+        if form in EXPORT_FORMATS:
+            _export(path, form, out, since, until)
+        elif form == "md":
             _markdown(path, out, as_json)
-            return
-        if folders.is_campaign(path):
-            _of_campaign(path, out, group, as_json)
-            return
-        verdict = check(locate(path))
-        if group is not None and group not in verdict.groups:
-            remedy = "The report lists the groups." if verdict.groups else "It has no groups: leave out --group."
-            raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
-        written = write_report(
-            path, verdict, out or report_path(path), rerun_command(folders.resolve(path)), group=group
-        )
+        elif folders.is_campaign(path):
+            _campaign_page(path, out, group, as_json)
+        else:
+            _run_page(path, out, group, as_json)
     except HistoryError as error:
-        raise UsageError(
-            str(error), remedy="The history is written by `onethrone run`; docs/history.md gives its format."
-        ) from None
+        remedy = "The history is written by `onethrone run`; docs/history.md gives its format."
+        raise UsageError(str(error), remedy=remedy) from None
+    except OutputLost:
+        raise
     except OSError as error:
+        if out is None and form in EXPORT_FORMATS:
+            raise OutputLost(sys.stdout, "standard output", error) from None
         raise UsageError(
             f"the report cannot be written: {error.strerror or error}",
             where=str(out or ("standard output" if form == "md" else report_path(path))),
-            remedy="Choose another place with --out.",
+            remedy="Choose another file with --out.",
         ) from None
-    click.echo(json.dumps({"report": str(written), "valid": verdict.valid}) if as_json else str(written))
 
 
-def _of_campaign(folder: Path, out: Path | None, group: str | None, as_json: bool) -> None:
+def _check_options(form: str, group: str | None, since: float | None, until: float | None, as_json: bool) -> None:
+    """Raises UsageError for an option that the format has no use for."""
+    for option, is_set, forms in (
+        ("--group", group is not None, ["html"]),
+        ("--since", since is not None, ["shiviz"]),
+        ("--until", until is not None, ["shiviz"]),
+        ("--json", as_json, ["html", "md"]),
+    ):
+        if is_set and form not in forms:
+            raise UsageError(f"{option} is only for --to {' or '.join(forms)}, not for {form}", remedy="Leave it out.")
+    if since is not None and until is not None and since > until:
+        raise UsageError(f"--since {since:g} is after --until {until:g}", remedy="Swap them.")
+
+
+def _run_page(path: Path, out: Path | None, group: str | None, as_json: bool) -> None:
+    verdict = check(path)
+    if group is not None and group not in verdict.groups:
+        remedy = "The report lists the groups." if verdict.groups else "It has no groups: leave out --group."
+        raise UsageError(f"this run has no group {group!r}", where="--group", remedy=remedy)
+    page = write_report(path, verdict, out or report_path(path), rerun_command(folders.resolve(path)), group=group)
+    click.echo(json.dumps({"report": str(page), "valid": verdict.valid}) if as_json else str(page))
+
+
+def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: bool) -> None:
     """Write a campaign's report again, in its folder.  Raises UsageError, OSError."""
     from onethrone.harness.campaign.report import write
 
@@ -94,9 +124,7 @@ def _of_campaign(folder: Path, out: Path | None, group: str | None, as_json: boo
 
 def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
     """Print the Markdown, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
-    from onethrone.checker.verdict import check
-    from onethrone.harness.campaign.markdown import of_campaign
-    from onethrone.harness.report.markdown import run_markdown
+    from onethrone.harness.campaign.markdown import of_night
 
     text = of_campaign(path) if folders.is_campaign(path) else run_markdown(path, check(path))
     if out is not None:
@@ -107,3 +135,39 @@ def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
         click.echo(text, nl=False)
     else:
         click.echo(out)
+
+
+def _export(path: Path, form: str, out: Path | None, since: float | None, until: float | None) -> None:
+    if folders.is_campaign(path):
+        raise UsageError(f"--to {form} needs a run, not a campaign", where=str(path), remedy="Name one of its runs.")
+    lines = export(path, form, _warn, since, until)
+    if out is None and sys.stdout.isatty():
+        sys.stdout.writelines(lines)
+        return
+    with _open_output(out) as file:
+        file.writelines(line.encode() for line in lines)
+
+
+def _warn(notes: Iterable[str]) -> None:
+    for note in notes:
+        click.echo(f"onethrone report: {note}", err=True)
+
+
+@contextlib.contextmanager
+def _open_output(out: Path | None) -> Iterator[IO[bytes]]:
+    """Standard output, or a file that gets its name only when it is complete."""
+    if out is None:
+        yield sys.stdout.buffer
+        sys.stdout.buffer.flush()
+        return
+    if out.exists() and not out.is_file():  # a pipe or a terminal
+        with out.open("wb") as file:
+            yield file
+        return
+    temporary = files.temporary_path(out)
+    try:
+        with temporary.open("wb") as file:
+            yield file
+        os.replace(temporary, out)
+    finally:
+        temporary.unlink(missing_ok=True)

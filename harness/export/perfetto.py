@@ -236,9 +236,16 @@ class _Trace:
 
     def _operation(self, process: int, invocation: Op, completion: Op | None) -> Event:
         until = completion.time if completion is not None else self.now
-        args = {"op": invocation.index, "value": invocation.value, "server": invocation.server, "type": "never answered"}
+        args = {
+            "op": invocation.index,
+            "value": invocation.value,
+            "server": invocation.server,
+            "type": "never answered",
+        }
         if completion is not None:
-            args |= {"type": completion.type, "value": completion.value} | ({"error": completion.error} if completion.error else {})
+            args |= {"type": completion.type, "value": completion.value} | (
+                {"error": completion.error} if completion.error else {}
+            )
         name = invocation.f if completion is not None and completion.type == "ok" else f"{invocation.f}: {args['type']}"
         event = _event("X", CLIENTS, _FIRST_TID + process, invocation.time, name, args)
         return event | {"dur": round(max(0, until - invocation.time) / 1000, 3)}

@@ -24,9 +24,18 @@ from onethrone.harness.report.causes import Cause, find_cause
 from onethrone.harness.report.clients import ClientRows
 from onethrone.harness.report.connectivity import connectivity
 from onethrone.harness.report.elections import Election, distribution, elections_of
-from onethrone.harness.report.explanation import explanation
+from onethrone.harness.report.explanation import read_explanation
 from onethrone.harness.report.faults import fault_data, fault_row
-from onethrone.harness.report.formatting import US, as_dict, compact, format_field, format_value, pretty, truncate, visible
+from onethrone.harness.report.formatting import (
+    US,
+    as_dict,
+    compact,
+    format_field,
+    format_value,
+    pretty,
+    truncate,
+    visible,
+)
 from onethrone.harness.report.groups import group_rows, ranked_groups
 from onethrone.harness.report.history_lines import CUT_SHORT, HistoryLines
 from onethrone.harness.report.lanes import Lanes
@@ -146,7 +155,7 @@ def build(history: Path, verdict: Verdict, group: str | None = None) -> dict[str
         "elections": distribution(elections),
         "reported_errors": _reported_errors(verdict),
         "notes": [*_notes(run, lanes, verdict), *messages.notes],
-        "explanation": explanation(run.folder, timeline.now),
+        "explanation": read_explanation(run.folder, timeline.now),
         "data": _data(run, lanes, outages, violations) | {"connectivity": links, "messages": messages.columns},
     }
 

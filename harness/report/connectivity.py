@@ -94,7 +94,9 @@ class _Changes:
                 self._running[host] = runs
                 self._ups.append((at, self._lane_of[host], int(runs)))
         majority = cluster.majority
-        members = None if majority is None else sorted(self._lane_of[host] for host in majority if host in self._lane_of)
+        members = (
+            None if majority is None else sorted(self._lane_of[host] for host in majority if host in self._lane_of)
+        )
         if members != (self._majorities[-1][1] if self._majorities else None):
             self._majorities.append((at, members))
 

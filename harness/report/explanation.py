@@ -8,16 +8,16 @@ from typing import Any
 import msgspec
 
 from onethrone.harness.report.formatting import visible
-from onethrone.harness.results import explained
-from onethrone.harness.results.explained import PASSING, FirstDifference, TurningPoint
+from onethrone.harness.results import explanation
+from onethrone.harness.results.explanation import PASSING, FirstDifference, TurningPoint
 
 WIDTH, HEIGHT = 1000, 60
 """The size of the chart in its own units.  The page stretches it."""
 
 
-def explanation(folder: Path | None, end: int) -> dict[str, Any]:
+def read_explanation(folder: Path | None, end: int) -> dict[str, Any]:
     """What the page shows of `explained.json` in the run's folder.  The run ended at `end`, in nanoseconds."""
-    saved = explained.read(folder) if folder is not None else None
+    saved = explanation.read(folder) if folder is not None else None
     if saved is None:
         return {"turning_point": None, "difference": None}
     return {

@@ -32,7 +32,9 @@ def ranked_groups(verdict: Verdict, first: str | None) -> list[str]:
     return sorted(verdict.groups, key=lambda name: (name != first, order.index(verdict.groups[name].valid)))
 
 
-def group_rows(names: Sequence[str], verdict: Verdict, timeline: Timeline, violations: Sequence[Violation]) -> list[Row]:
+def group_rows(
+    names: Sequence[str], verdict: Verdict, timeline: Timeline, violations: Sequence[Violation]
+) -> list[Row]:
     """A row for each of these groups.  Only the first `GROUPS_MAX` have `bars`."""
     rows = [_verdict_row(name, verdict) for name in names]
     detailed, end = rows[:GROUPS_MAX], max(timeline.now, 1)
@@ -77,7 +79,9 @@ def _bars(leaderships: Sequence[Leadership], end: int, bars_max: int) -> list[Ro
     for leader, same in groupby(leaders):
         width = 100 * len(list(same)) / steps
         if leader is not None:
-            bars.append({"host": visible(leader.host), "epoch": leader.epoch, "at": round(at, 2), "width": round(width, 2)})
+            bars.append(
+                {"host": visible(leader.host), "epoch": leader.epoch, "at": round(at, 2), "width": round(width, 2)}
+            )
         at += width
     return bars
 

@@ -35,7 +35,9 @@ def run_markdown(path: Path, verdict: Verdict) -> str:
     violation = next(iter(ranked_violations(verdict)), None)
     run, proofs = _quoted(path, violation.ops if violation else ())
     parts = [
-        f"## {text(violation.promise)} broken: {text(violation.message)}" if violation else f"## {text(verdict.summary)}",
+        f"## {text(violation.promise)} broken: {text(violation.message)}"
+        if violation
+        else f"## {text(verdict.summary)}",
         _table([*_violation_facts(violation), *_run_facts(path, verdict, run)]),
     ]
     if violation is not None:

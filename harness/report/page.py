@@ -18,7 +18,7 @@ from onethrone.harness.report.build import build
 from onethrone.harness.report.bundle import bundle
 from onethrone.harness.report.columns import pack
 from onethrone.harness.report.document import Document
-from onethrone.harness.report.formatting import duration, as_dict, thousands, timestamp, format_value
+from onethrone.harness.report.formatting import as_dict, duration, format_value, thousands, timestamp
 from onethrone.harness.results import version
 from onethrone.harness.results.best_effort import warn_on_error
 from onethrone.harness.results.folder import STAMP
@@ -87,7 +87,10 @@ def system_and_version(history: Path) -> str:
     for op in islice(read(history), STARTING_OPS):
         value = as_dict(op.value)
         if op.f == "run":
-            system, stated = format_value(value.get("system")), format_value(as_dict(value.get("settings")).get("version"))
+            system, stated = (
+                format_value(value.get("system")),
+                format_value(as_dict(value.get("settings")).get("version")),
+            )
         elif op.f == "started" and value.get("version"):
             logged.add(format_value(value["version"])[:40])
     return f"{system} {stated or '/'.join(sorted(logged))}".strip()

@@ -224,8 +224,12 @@ def _head(status: RunStatus, now: int, columns: int) -> list[Part]:
     phase = "finished" if status.ended else PHASES.get(status.phase, status.phase) or "waiting for a first leader"
     if len(phase) > columns - 45:
         phase = phase.split(":")[0]
-    heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}" + (f" · {remaining_s:.0f} s left" if remaining_s is not None else "")
-    subject = f"{status.system or status.name}" + (f" · bug {status.bug}" if status.bug else "") + f" · seed {status.seed}"
+    heading = f"{seconds // 60:02}:{seconds % 60:02}  {phase}" + (
+        f" · {remaining_s:.0f} s left" if remaining_s is not None else ""
+    )
+    subject = (
+        f"{status.system or status.name}" + (f" · bug {status.bug}" if status.bug else "") + f" · seed {status.seed}"
+    )
     subject += f" · group {status.group}" if status.group else ""
     gap = columns - 1 - _cells(heading) - _cells(subject)
     return [(heading, BOLD), (" " * gap + subject if gap >= 2 else "", DIM)]

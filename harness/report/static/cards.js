@@ -54,7 +54,8 @@ const blockedCard = (lane, blocked) => {
 const leadershipCard = (r) => {
   const others = r.shared ? r.shared.filter((h) => h !== r.h) : [];
   const without = r.impaired.map(({ a, b, why }) => `${why.join(', ')} from ${timestamp(a)} to ${timestamp(b)}`);
-  const rows = [...spanRows(r.a, r.b), ['also led by', hostNames(others)], ['impaired', without.slice(0, 5).join('; ')]];
+  const impaired = without.slice(0, 5).join('; ');
+  const rows = [...spanRows(r.a, r.b), ['also led by', hostNames(others)], ['impaired', impaired]];
   return card(`Epoch ${r.e}: ${run.hosts[r.h].name} is the established leader`, rows);
 };
 const faultCard = (f, lane) => {
@@ -114,7 +115,8 @@ const cardOf = (hit, whole) => {
   if (hit.violation) {
     const { n, promise, t, a, b, message } = hit.violation;
     const bound = ['time bound', `${duration(t - a)}, until ${timestamp(t)}`];
-    return card(`Violation ${n}: ${promise}`, a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), bound], message);
+    const rows = a === null ? [['at', timestamp(t)]] : [...spanRows(a, b), bound];
+    return card(`Violation ${n}: ${promise}`, rows, message);
   }
   if (hit.message !== undefined) return messageCard(hit.message);
   if (hit.blocked) return blockedCard(hit.lane, hit.blocked);

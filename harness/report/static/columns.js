@@ -60,8 +60,8 @@ export const firstFrom = (times, k, t) => {
   return low;
 };
 
-/* A tree over ranks: the indexes n and above are the ranked items themselves, each index below n names the higher of the
-   two under it.  The highest of any stretch is found in as many steps as its length has binary digits. */
+/* A tree over ranks: the indexes n and above are the ranked items themselves, each index below n names the higher of
+   the two under it.  The highest of any stretch is found in as many steps as its length has binary digits. */
 export const peaksOf = (ranks) => {
   const n = ranks.length;
   const peaks = new Int32Array(2 * n);

@@ -10,8 +10,9 @@ export const clusterAt = (t) => {
   const { connectivity } = run;
   const levels = new Map();
   const runs = run.lanes.map(() => null);
-  for (let k = 0; k < connectivity.t.length && connectivity.t[k] <= t; k++) levels.set(connectivity.a[k], connectivity.l[k]);
-  for (let k = 0; k < connectivity.rt.length && connectivity.rt[k] <= t; k++) runs[connectivity.rh[k]] = connectivity.ru[k] === 1;
+  const { t: times, a, l, rt, rh, ru } = connectivity;
+  for (let k = 0; k < times.length && times[k] <= t; k++) levels.set(a[k], l[k]);
+  for (let k = 0; k < rt.length && rt[k] <= t; k++) runs[rh[k]] = ru[k] === 1;
   let majority = null;
   for (const [at, hosts] of connectivity.majority) {
     if (at > t) break;

@@ -7,7 +7,9 @@ import { ctx, size } from './canvas.js';
 import { lastAtMost } from './columns.js';
 import { svgElement } from './elements.js';
 import { duration, lookUp, timestamp } from './formatting.js';
-import { arrival, arrived, describeMessage, isRoutine, isVote, messageLabel, messages, messagesIn } from './messages.js';
+import {
+  arrival, arrived, describeMessage, isRoutine, isVote, messageLabel, messages, messagesIn,
+} from './messages.js';
 import { DOWN, FOLLOWING, LOOKING, ROLES, isEstablished, phaseOf, roleOf, run } from './run.js';
 
 const ARROWS_MAX = 220;

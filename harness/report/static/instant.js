@@ -62,7 +62,8 @@ const drawLinks = (t, cluster) => {
       if (!cut && !poor && run.lanes.length > SERVERS_MAX) continue;
       const name = cut ? `cut${cut === 1 ? ' unsure' : ''}` : poor ? 'poor' : 'whole';
       const link = svgElement('g', { class: name });
-      link.append(svgElement('title', {}, describeLink(receiver, sender, cut, poor)), ...linkShape(receiver, sender, cut));
+      const title = svgElement('title', {}, describeLink(receiver, sender, cut, poor));
+      link.append(title, ...linkShape(receiver, sender, cut));
       links.append(link);
     }
   }
@@ -126,10 +127,10 @@ const drawTable = (t, cluster) => {
 };
 const describeMajority = (cluster) => {
   if (!cluster.known) return 'This page has no data on the faults at this time; the history does.';
-  if (!cluster.majority) return 'No majority is up, fully connected and cleanly separated from the rest, so no leader is required.';
+  if (!cluster.majority) return 'No majority is up, connected and cleanly cut off from the rest, so no leader is required.';
   const names = cluster.majority.map((h) => run.lanes[h].host.name).join(' ');
-  if (cluster.majority.length === run.lanes.length) return `${names} are all up and connected, so they must have a leader.`;
-  return `${names} are a majority that is up and connected, so they must have a leader.`;
+  const role = cluster.majority.length === run.lanes.length ? 'all' : 'a majority that is';
+  return `${names} are ${role} up and connected, so they must have a leader.`;
 };
 
 let shown = -1;

@@ -7,7 +7,8 @@ import { run } from './run.js';
 import { view, xOf } from './view.js';
 
 /* Writes the first of several words that fits. */
-const drawFirstThatFits = (choices, y, color) => choices.some(([text, x, room]) => drawIfFits(text, x, y, room, color, true));
+const drawFirstThatFits = (choices, y, color) =>
+  choices.some(([text, x, room]) => drawIfFits(text, x, y, room, color, true));
 
 const drawOutages = (top, extent) => {
   let last = -1;

@@ -33,7 +33,7 @@ const inLane = (lane, x, y, t) => {
   const k = lastAtMost(lane.t, t);
   return k < 0 ? null : { lane, k };
 };
-/* What is at a place of the canvas: one of violation, message, blocked, phase, gap, leadership, fault, lane and k; or null. */
+/* The hit at a point: one of violation, message, blocked, phase, gap, leadership, fault, lane and k; or null. */
 const findAt = (x, y) => {
   if (x < size.gutter) return null;
   const t = timeAt(x);
