@@ -243,5 +243,5 @@ def test_a_wrong_command_line_is_noticed() -> None:
     assert "--houses" in wrong(" run --houses lab:5")
     assert "'x'" in wrong(" simulate --seed x")
     assert "unexpected" in wrong(" check a b")
-    assert wrong(" export results/latest")  # --to is required
+    assert wrong(" report --to edn")  # the path is required
     assert not wrong(" simulate --seed N")

@@ -49,7 +49,7 @@ Event = dict[str, Any]
 def perfetto(
     ops: Iterable[Op], messages: Iterable[Message] = (), violations: Iterable[Violation] = ()
 ) -> Iterator[str]:
-    """The lines of the trace of a history, with the messages between its servers and with the violations, where known."""
+    """The lines of the trace of a history, with its messages and violations if they are known."""
     yield '{"displayTimeUnit":"ms","traceEvents":[\n'
     separator = ""
     for event in _events(ops, messages, violations):

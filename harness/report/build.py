@@ -290,7 +290,7 @@ def _reported_errors(verdict: Verdict) -> list[Row]:
             "first": error.first,
             "line": visible(error.line),
         }
-        for error in verdict.complaints[:ROWS_MAX]
+        for error in verdict.reported_errors[:ROWS_MAX]
     ]
 
 

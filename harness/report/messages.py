@@ -70,8 +70,8 @@ def read_messages(folder: Path | None, hosts: list[str], violations: list[Span])
 def undelivered(traffic: Exchange, span: Span, servers: Collection[str] = ()) -> dict[str, Any]:
     """What did not get through from the beginning to the end of a span, from or to these servers (default: any).
 
-    `sent`, `lost` and `refused` count messages, those of them that never arrived, and failed attempts to connect.  `rows` have
-    the same kind of loss on the same link together: elections first, then the most frequent; at most UNDELIVERED_MAX.
+    `sent` counts messages, `lost` those that never arrived, and `refused` the failed attempts to connect.  There is a
+    row for each kind of loss on each link, up to `UNDELIVERED_MAX`: those of elections first, then the most frequent.
     """
     since, until = span
     hosts = set(servers or traffic.hosts)

@@ -10,17 +10,19 @@ import shutil
 import statistics
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 from playwright.sync_api import sync_playwright
 
+from onethrone.checker.results import Violation
+from onethrone.checker.verdict import Verdict
 from onethrone.harness.replay.messages import Exchange
 from onethrone.harness.report.build import build
 from onethrone.harness.report.messages import MESSAGES_MAX, columns
 from onethrone.harness.report.page import render
 from tests.support.browser import ARGS
 from tests.support.stories import S, an_hour
+from tests.support.verdicts import verdict_with
 
 pytestmark = pytest.mark.browser
 
@@ -28,21 +30,10 @@ TRANSITIONS = 100_000
 HOSTS = ["n1", "n2", "n3", "n4", "n5"]
 
 
-def verdict(times: list[int]) -> dict[str, Any]:
+def verdict(times: list[int]) -> Verdict:
     """A run that broke a promise every minute."""
-    violations = [
-        {
-            "promise": "evidence",
-            "message": f"no quorum, {n}",
-            "ops": [40 * n],
-            "servers": ["n1"],
-            "faults": [],
-            "time": t,
-        }
-        for n, t in enumerate(times, 1)
-    ]
-    results = {"evidence": {"valid": False, "violations": violations, "stats": {}}}
-    return {"valid": False, "summary": "Invalid: 60 times.", "results": results}
+    violations = [Violation("evidence", f"no quorum, {n}", [40 * n], ["n1"], [], t) for n, t in enumerate(times, 1)]
+    return verdict_with(*violations, summary="Invalid: 60 times.")
 
 
 def chatter(seconds: int) -> Exchange:

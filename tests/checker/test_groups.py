@@ -30,7 +30,7 @@ def test_a_group_that_breaks_a_promise_is_named_and_the_others_are_not(tmp_path:
     assert verdict.broken == ["unique-leader"]
     assert "(group s7)" in verdict.summary
     assert [group for group, about in verdict.groups.items() if about.broken] == ["s7"]
-    page = build(tmp_path / "history.jsonl", verdict.to_dict())
+    page = build(tmp_path / "history.jsonl", verdict)
     assert (page["groups"][0]["name"], len(page["groups"])) == ("s7", 12)
 
 

@@ -108,7 +108,7 @@ def _export(box: Box) -> list[str]:
     names = ("history.jsonl", "n1/journal.jsonl", "n3/journal.jsonl", "results.json")
     path = run_folder(box, *names) if form == "shiviz" or box.rng.randrange(3) == 0 else _history(box)
     more = box.options({"--since": ["1", "0"], "--until": ["4", "99"]}, 2) if form == "shiviz" else []
-    return ["export", "--to", form, *more, *(["--out", "out"] if box.rng.randrange(3) else []), path]
+    return ["report", "--to", form, *more, *(["--out", "out"] if box.rng.randrange(3) else []), path]
 
 
 def _replay(box: Box) -> list[str]:
@@ -450,7 +450,7 @@ def _options(box: Box) -> list[str]:
         ]
     if choice == 5:
         return [
-            rng.choice(("check", "report", "export", "replay", "shrink", "completion", "campaign", box.word())),
+            rng.choice(("check", "report", "replay", "shrink", "completion", "campaign", box.word())),
             box.word(),
         ]
     arguments = [
@@ -463,7 +463,6 @@ def _options(box: Box) -> list[str]:
                 "campaign",
                 "replay",
                 "shrink",
-                "export",
                 "completion",
                 "hosts",
                 "nothing",

@@ -16,8 +16,8 @@ import pytest
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.commands import onethrone as program
-from onethrone.harness.cli.export import FORMATS
 from onethrone.harness.cli.options import RunPath
+from onethrone.harness.export.formats import EXPORT_FORMATS
 from onethrone.harness.serve.server import serving
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis import storm
@@ -163,9 +163,9 @@ COLUMNS = {
     "report": Column("report RUN --json", writes_a_page),
     "markdown": Column("report RUN --to md", prints_markdown),
     "pack": Column("pack RUN", keeps_the_verdict_when_unpacked),
-    "edn": Column("export RUN --to edn --out out", exports_every_op),
-    "perfetto": Column("export RUN --to perfetto --out out", exports_a_trace),
-    "shiviz": Column("export RUN --to shiviz --until 5 --out out", exports_vector_clocks),
+    "edn": Column("report RUN --to edn --out out", exports_every_op),
+    "perfetto": Column("report RUN --to perfetto --out out", exports_a_trace),
+    "shiviz": Column("report RUN --to shiviz --until 5 --out out", exports_vector_clocks),
     "compare": Column("compare RUN RUN", finds_nothing_worse),
     "replay": Column("replay RUN", finds_no_difference),
     "simulate": Column(f"simulate --schedule RUN {' '.join(QUICKLY)}", simulates_it),
@@ -284,7 +284,7 @@ def test_every_command_has_a_column_or_takes_no_run() -> None:
         assert entry is not None
         for subcommand in entry.commands.values() if isinstance(entry, click.Group) else [entry]:
             assert not [param.name for param in subcommand.params if isinstance(param.type, RunPath)], name
-    assert set(FORMATS) <= set(COLUMNS)
+    assert set(EXPORT_FORMATS) <= set(COLUMNS)
 
 
 def test_every_recording_can_be_made_again() -> None:

@@ -40,7 +40,7 @@ import msgspec
 import pytest
 
 from onethrone.checker.history import HistoryError
-from onethrone.checker.verdict import check
+from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.report.build import build as report_data
 from onethrone.harness.shrink.case_file import load as load_case
 from onethrone.harness.simulator.parameters import draw_parameters
@@ -226,7 +226,7 @@ def kept() -> tuple[Digests, Digests]:
             run = simulate(1, servers=5, bug=bug, save_to=folder)
             files = sorted(file for file in folder.rglob("*") if file.is_file() and file.suffix != ".html")
             folders |= prefixed(name, {file.relative_to(folder).as_posix(): of_file(file, folder) for file in files})
-            reports |= prefixed(name, of_report(folder, run.verdict.to_dict(), folder))
+            reports |= prefixed(name, of_report(folder, run.verdict, folder))
     return folders, reports
 
 
@@ -246,7 +246,7 @@ def of_file(file: Path, folder: Path) -> str:
     return digest(data.replace(str(folder).encode(), b"FOLDER"))
 
 
-def of_report(history: Path, verdict: dict[str, Any], folder: Path) -> Digests:
+def of_report(history: Path, verdict: Verdict, folder: Path) -> Digests:
     """What the page writes as words and tables, and the columns that its timeline draws."""
     data = report_data(history, verdict)
     columns = data.pop("data")
@@ -263,7 +263,7 @@ def reports() -> Digests:
     digests = dict(kept()[1])
     for path in HISTORIES:
         if path.stem in REPORTED_HISTORIES:
-            digests |= prefixed(path.stem, of_report(path, check(path).to_dict(), path.parent))
+            digests |= prefixed(path.stem, of_report(path, check(path), path.parent))
     return digests
 
 

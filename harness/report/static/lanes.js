@@ -20,7 +20,7 @@ export const layoutLane = (lane, y) => {
 export const faultTop = (lane, row) => lane.faultsTop + row * (STRIP + 1);
 export const faultRowAt = (lane, y) => Math.floor((y - lane.faultsTop) / (STRIP + 1));
 
-/* Below the bar, a line for each server that this one receives nothing from, in the lanes' order; pale if unverified. */
+/* Below the bar, a line for each server that this one receives nothing from, in lane order; pale if unverified. */
 const drawBlocked = (lane) => {
   if (!lane.blocked.length) return;
   const { levels, dots } = picture;

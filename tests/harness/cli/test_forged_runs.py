@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from onethrone.harness import UsageError
-from onethrone.harness.cli.export import export
+from onethrone.harness.cli.report import report
 from onethrone.harness.cli.simulate import simulate_command
 from onethrone.harness.replay.messages import exchange
 from onethrone.harness.replay.run import replay_run
@@ -68,7 +68,7 @@ def test_an_export_prints_no_control_character(run: Path, to: str) -> None:
     history = run / "history.jsonl"
     state = {"index": 10**6, "time": 1, "process": "\u202e\x1b", "type": "info", "f": "state", "value": {}}
     history.write_text(history.read_text() + json.dumps(state) + "\n")
-    assert CliRunner().invoke(export, [str(run), "--to", to, "--out", str(run / "out")]).exit_code == 0
+    assert CliRunner().invoke(report, [str(run), "--to", to, "--out", str(run / "out")]).exit_code == 0
     assert not set((run / "out").read_text()) & {"\u202e", "\x1b"}
 
 
@@ -89,7 +89,7 @@ def test_an_export_refuses_a_value_that_nests_hundreds_of_levels(run: Path, to: 
     history = run / "history.jsonl"
     deep = 600 * '{"a":' + "1" + 600 * "}"
     history.write_text(history.read_text().replace('"seed":', f'"odd":{deep},"seed":', 1))
-    error = CliRunner().invoke(export, [str(run), "--to", to], standalone_mode=False).exception
+    error = CliRunner().invoke(report, [str(run), "--to", to], standalone_mode=False).exception
     assert isinstance(error, UsageError)
     assert "history.jsonl:1: it nests more than" in str(error)
 

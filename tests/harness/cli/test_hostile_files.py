@@ -51,7 +51,7 @@ def hostile(kind: str, path: Path) -> Path:
     [
         ("check", "{it}"),
         ("report", "{it}"),
-        ("export", "--to", "edn", "{it}"),
+        ("report", "--to", "edn", "{it}"),
         ("replay", "{it}"),
         ("run", "--hosts", "lab:3", "--plan", "{it}"),
         ("run", "--hosts", "lab:3", "--schedule", "{it}"),
@@ -111,7 +111,7 @@ def test_a_file_of_a_runs_folder_that_is_none_is_refused(
 @pytest.mark.parametrize(
     ("name", "words"),
     [
-        ("results.json", ("export", "--to", "perfetto", "{run}")),
+        ("results.json", ("report", "--to", "perfetto", "{run}")),
         ("story.txt", ("report", "{run}")),
         ("n1/journal.jsonl", ("report", "{run}")),
     ],
@@ -171,7 +171,7 @@ def test_the_end_of_a_packed_history_is_found_in_one_pass(tmp_path: Path, monkey
 
 
 @pytest.mark.parametrize("text", [b"", b"garbage", b"\xff\xfe\x00", b"garbage\n", b'{"index": 0'])
-@pytest.mark.parametrize("words", [("export", "--to", "edn"), ("export", "--to", "perfetto"), ("check",)])
+@pytest.mark.parametrize("words", [("report", "--to", "edn"), ("report", "--to", "perfetto"), ("check",)])
 def test_what_holds_no_op_is_refused_and_gives_no_file(tmp_path: Path, text: bytes, words: tuple[str, ...]) -> None:
     (tmp_path / "history.jsonl").write_bytes(text)
     out = tmp_path / "out"

@@ -54,7 +54,7 @@ def run(kept: Path, tmp_path: Path) -> Path:
     "words",
     [
         ("check", "{file}"),
-        ("export", "--to", "edn", "{file}"),
+        ("report", "--to", "edn", "{file}"),
         ("simulate", "--schedule", "{file}"),
         ("run", "--hosts", "lab:3", "--plan", "{file}"),
         ("campaign", "{file}"),
@@ -133,7 +133,7 @@ def test_an_address_that_no_resolver_takes_is_refused(
 
 @pytest.mark.parametrize("since", ["1e308", "1e10"])
 def test_seconds_that_no_run_has_are_refused(run: Path, capsys: pytest.CaptureFixture[str], since: str) -> None:
-    assert "is not a number of seconds" in refused(capsys, "export", "--to", "shiviz", "--since", since, run)
+    assert "is not a number of seconds" in refused(capsys, "report", "--to", "shiviz", "--since", since, run)
 
 
 # ---- replay ----------------------------------------------------------------------------------------------------------

@@ -37,7 +37,7 @@ ESCAPED = "\\u001b[31m\\u001b]0;owned\\u0007\\u009b2J\\u202etxt"
         ("replay", "{missing}"),
         ("report", "{missing}"),
         ("hosts", "check", "--hosts", "n1", "-F", "{missing}"),
-        ("export", "{history}", "--to", "edn"),
+        ("report", "{history}", "--to", "edn"),
     ],
 )
 def test_no_command_sends_a_terminal_what_it_would_obey(tmp_path: Path, words: tuple[str, ...]) -> None:
@@ -82,7 +82,7 @@ def test_text_that_the_streams_encoding_lacks_is_escaped_too(tmp_path: Path) -> 
     assert f"{tmp_path}/\\xe4\\u202e" in done.stderr
 
 
-@pytest.mark.parametrize("words", [("--help",), ("check", "{history}"), ("export", "{history}", "--to", "edn")])
+@pytest.mark.parametrize("words", [("--help",), ("check", "{history}"), ("report", "{history}", "--to", "edn")])
 def test_standard_output_that_is_full_is_said_by_its_name(tmp_path: Path, words: tuple[str, ...]) -> None:
     good().write(tmp_path / "history.jsonl")
     with open("/dev/full", "w") as full:
@@ -96,7 +96,7 @@ def test_standard_output_that_is_full_is_said_by_its_name(tmp_path: Path, words:
 
 def test_a_reader_that_went_away_is_not_complained_of(tmp_path: Path) -> None:
     good().write(tmp_path / "history.jsonl")
-    for words in (["check", str(tmp_path)], ["export", str(tmp_path), "--to", "edn"], ["--help"]):
+    for words in (["check", str(tmp_path)], ["report", str(tmp_path), "--to", "edn"], ["--help"]):
         reading, writing = os.pipe()
         os.close(reading)
         done = subprocess.run([*ONETHRONE, *words], stdout=writing, stderr=subprocess.PIPE, text=True, check=False)

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from onethrone.checker.history import Op, read
 from onethrone.harness import UsageError
-from onethrone.harness.cli.export import export
+from onethrone.harness.cli.report import report
 from onethrone.harness.export.edn import edn, value
 from onethrone.harness.export.perfetto import perfetto
 from onethrone.harness.replay.messages import Exchange, exchange
@@ -47,7 +47,7 @@ def exchanged(run: Path) -> Exchange:
 
 
 def exported(*words: str | Path) -> Result:
-    return CliRunner().invoke(export, [str(word) for word in words])
+    return CliRunner().invoke(report, [str(word) for word in words])
 
 
 # ---- EDN -------------------------------------------------------------------------------------------------------------
@@ -376,7 +376,7 @@ def test_a_file_is_there_whole_or_not_at_all(run: Path, tmp_path: Path) -> None:
     history.write_bytes((run / "history.jsonl").read_bytes() + b"garbage\n")
     with pytest.raises(UsageError, match=r"history\.jsonl:\d+: not an op"):
         CliRunner().invoke(
-            export, [str(history), "--to", "edn", "--out", str(out)], standalone_mode=False, catch_exceptions=False
+            report, [str(history), "--to", "edn", "--out", str(out)], standalone_mode=False, catch_exceptions=False
         )
     assert out.read_bytes() == whole
     assert sorted(path.name for path in tmp_path.iterdir()) == ["history.edn", "history.jsonl"]
@@ -388,12 +388,12 @@ def test_a_file_is_there_whole_or_not_at_all(run: Path, tmp_path: Path) -> None:
         (["nowhere", "--to", "edn"], "nowhere: no such file"),
         ([".", "--to", "perfetto"], "there is no history in this folder"),
         (["bare.jsonl", "--to", "shiviz"], "no host's folder in it has a journal.jsonl"),
-        (["bare.jsonl", "--to", "edn", "--since", "1"], "--since and --until are for shiviz"),
+        (["bare.jsonl", "--to", "edn", "--since", "1"], "--since is only for --to shiviz"),
         (["bare.jsonl", "--to", "shiviz", "--since", "2", "--until", "1"], "--since 2 is after --until 1"),
-        (["bare.jsonl", "--to", "edn", "--out", "."], ".: the export cannot be written: Is a directory"),
+        (["bare.jsonl", "--to", "edn", "--json"], "--json is only for --to html or md"),
         (
             ["bare.jsonl", "--to", "edn", "--out", "no/such/folder"],
-            "no/such/folder: the export cannot be written: No such",
+            "no/such/folder: the report cannot be written: No such",
         ),
     ],
 )
@@ -419,7 +419,7 @@ def test_a_reader_who_has_seen_enough_is_no_broken_promise(run: Path) -> None:
         sys.executable,
         "-c",
         "from onethrone.harness.cli import main; raise SystemExit(main())",
-        "export",
+        "report",
         str(run),
         "--to",
         "edn",

@@ -148,7 +148,7 @@ def test_a_pack_is_foreign_and_can_be_read_without_trust(onethrone: Command) -> 
         (["shrink", pack], 254),
         (["replay", pack], 254),
         (["check", pack], 1),
-        (["export", pack, "--to", "edn"], 0),
+        (["report", pack, "--to", "edn"], 0),
         (["report", pack, "--to", "md"], 0),
     ):
         code, output = onethrone(*words)

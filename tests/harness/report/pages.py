@@ -2,36 +2,25 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from playwright.sync_api import Page
 
+from onethrone.checker.results import Result, Violation
+from onethrone.checker.verdict import Verdict
 from tests.support.stories import Story
+from tests.support.verdicts import verdict_with
 
-VALID: dict[str, Any] = {
-    "valid": True,
-    "summary": "Valid: each of 5 epochs had one leader.",
-    "results": {"unique-leader": {"valid": True, "violations": [], "stats": {"epochs": 5}}},
-}
+VALID = verdict_with(summary="Valid: each of 5 epochs had one leader.")
+VALID.results = [Result("unique-leader", True, stats={"epochs": 5})]
 
 
-def invalid(story: Story, message: str = "epoch 1 has two established leaders, n5 and n4") -> dict[str, Any]:
+def invalid(story: Story, message: str = "epoch 1 has two established leaders, n5 and n4") -> Verdict:
     """The verdict that a story with two leaders of epoch 1 deserves."""
     proofs = [op for op in story.ops if op["f"] == "state" and op["value"]["established"] and op["value"]["epoch"] == 1]
     by_n5, by_n4 = (next(op for op in proofs if op["process"] == host) for host in ("n5", "n4"))
-    violation = {
-        "promise": "unique-leader",
-        "message": message,
-        "ops": [by_n5["index"], by_n4["index"]],
-        "servers": ["n4", "n5"],
-        "faults": [{"fault": "f1", "f": "partition", "hosts": ["n1"], "surely": True}],
-        "time": by_n4["time"],
-    }
-    return {
-        "valid": False,
-        "summary": "Invalid: epoch 1 had two leaders.",
-        "results": {"unique-leader": {"valid": False, "violations": [violation], "stats": {}}},
-    }
+    faults = [{"fault": "f1", "f": "partition", "hosts": ["n1"], "surely": True}]
+    ops = [by_n5["index"], by_n4["index"]]
+    violation = Violation("unique-leader", message, ops, ["n4", "n5"], faults, by_n4["time"])
+    return verdict_with(violation, summary="Invalid: epoch 1 had two leaders.")
 
 
 def view(page: Page) -> tuple[float, float]:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import re
 from pathlib import Path
-from typing import Any
 
 import pytest
 from playwright.sync_api import Page, expect
 
+from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.simulator.run import simulate
 from onethrone.harness.simulator.simulated_run import SimulatorSettings
 from tests.harness.report.pages import VALID, invalid, lane_point, view
@@ -20,11 +20,11 @@ pytestmark = pytest.mark.browser
 
 
 @pytest.fixture(scope="module")
-def failed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, Any]]:
+def failed(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Verdict]:
     """The folder of a simulated run that broke promises, and its verdict."""
     folder = tmp_path_factory.mktemp("failed")
     simulate(7, bug="half-quorum", settings=SimulatorSettings(duration_s=35), save_to=folder)
-    return folder, json.loads((folder / "results.json").read_text())
+    return folder, check(folder)
 
 
 def test_what_led_to_the_first_violation_is_told_in_order_before_anything_else(open_report: Open) -> None:
@@ -32,9 +32,9 @@ def test_what_led_to_the_first_violation_is_told_in_order_before_anything_else(o
     page = open_report(story, invalid(story))
     led = page.locator(".violation.first .led li")
     told = led.all_inner_texts()
-    assert "n5 is established as the leader of epoch 1" in told[0]
+    assert "n5 becomes the leader of epoch 1" in told[0]
     assert "f1 begins: partition halves of n1 n2 n3 n4 n5" in told[1]
-    assert "n4 is established as the leader of epoch 1" in told[-1]
+    assert "n4 becomes the leader of epoch 1" in told[-1]
     first, timeline = page.locator(".violation.first").bounding_box(), page.locator("#timeline").bounding_box()
     assert first
     assert timeline
@@ -42,7 +42,7 @@ def test_what_led_to_the_first_violation_is_told_in_order_before_anything_else(o
 
 
 def test_a_story_in_the_runs_folder_is_told_in_its_place_and_is_no_markup(
-    open_report: Open, failed: tuple[Path, dict[str, Any]], tmp_path: Path
+    open_report: Open, failed: tuple[Path, Verdict], tmp_path: Path
 ) -> None:
     folder = tmp_path / "run"
     folder.mkdir()
@@ -85,7 +85,7 @@ def test_find_goes_to_a_time_and_to_an_op_and_says_when_there_is_nothing(open_re
     page.locator("#find").fill("24.5s")
     page.keyboard.press("Enter")
     assert view(page)[0] < 24.5e6 < view(page)[1] < 60e6
-    expect(page.locator("#instant-says")).to_contain_text("At 24.500 s.")
+    expect(page.locator("#instant-status")).to_contain_text("At 24.500 s.")
     page.locator("#find").fill("op 12")
     page.keyboard.press("Enter")
     expect(page.locator("#lines .here .line")).to_have_text("13")
@@ -99,7 +99,7 @@ def test_the_graph_shows_who_hears_whom_at_the_instant_under_the_pointer_and_kee
     page = open_report(a_minute(), VALID)
     row = page.locator("#instant-table tbody tr")
     page.mouse.move(*lane_point(page, 4, 10.0))
-    expect(page.locator("#instant-says")).to_contain_text("n2 n3 n4 are a healthy majority")
+    expect(page.locator("#instant-status")).to_contain_text("n2 n3 n4 are a healthy majority")
     assert page.locator("#graph .cut").count() == 12  # each of n1, n5 and each of the other three, both ways
     assert page.locator("#graph .whole").count() == 8
     assert page.locator("#graph .ring").count() == 3
@@ -110,7 +110,7 @@ def test_the_graph_shows_who_hears_whom_at_the_instant_under_the_pointer_and_kee
     page.mouse.down()
     page.mouse.up()
     page.mouse.move(2, 2)
-    expect(page.locator("#instant-says")).to_contain_text("At 24.0")
+    expect(page.locator("#instant-status")).to_contain_text("At 24.0")
     page.mouse.move(*lane_point(page, 4, 42.0))
     expect(row.nth(2)).to_contain_text("down")
     expect(page.locator("#graph .node.leading")).to_have_count(1)
@@ -122,7 +122,7 @@ def arrows(page: Page) -> int:
 
 
 def test_messages_are_drawn_when_zoomed_in_and_say_what_they_are_under_the_pointer(
-    open_report: Open, failed: tuple[Path, dict[str, Any]]
+    open_report: Open, failed: tuple[Path, Verdict]
 ) -> None:
     page = open_report(*failed)
     assert arrows(page) == 0
@@ -150,7 +150,7 @@ def test_messages_are_drawn_when_zoomed_in_and_say_what_they_are_under_the_point
 
 
 def test_the_space_time_diagram_stands_around_the_violation_and_follows_the_timeline(
-    open_report: Open, failed: tuple[Path, dict[str, Any]]
+    open_report: Open, failed: tuple[Path, Verdict]
 ) -> None:
     page = open_report(*failed)
     diagram = page.locator("#st")
@@ -159,17 +159,17 @@ def test_the_space_time_diagram_stands_around_the_violation_and_follows_the_time
     plain = diagram.locator(".message").count()
     assert plain > 20
     assert any("vote for server" in told for told in diagram.locator(".message.vote title").all_text_contents())
-    assert "never arrived" in page.locator("#st-says").inner_text() or not diagram.locator(".cross").count()
-    before = page.locator("#st-says").inner_text()
+    assert "never arrived" in page.locator("#st-status").inner_text() or not diagram.locator(".cross").count()
+    before = page.locator("#st-status").inner_text()
     page.locator("[data-st=later]").click()
-    assert page.locator("#st-says").inner_text() != before
+    assert page.locator("#st-status").inner_text() != before
     page.locator("[data-st=violation]").click()
-    expect(page.locator("#st-says")).to_have_text(before)
+    expect(page.locator("#st-status")).to_have_text(before)
     page.locator("#lanes").focus()
     page.keyboard.press("v")
     from_, until = view(page)
     page.keyboard.press("m")
-    assert f"{from_ / 1e6:.1f}" in page.locator("#st-says").inner_text().replace(f"{until / 1e6:.1f}", "")
+    assert f"{from_ / 1e6:.1f}" in page.locator("#st-status").inner_text().replace(f"{until / 1e6:.1f}", "")
     without = diagram.locator(".message").count()
     page.locator("#st-routine").check()
     assert diagram.locator(".message").count() > without
@@ -191,13 +191,13 @@ OVERLAPS = """() => {
 
 @pytest.mark.parametrize("width", [1280, 700])
 def test_no_words_in_the_space_time_diagram_cover_others(
-    open_report: Open, failed: tuple[Path, dict[str, Any]], width: int
+    open_report: Open, failed: tuple[Path, Verdict], width: int
 ) -> None:
     page = open_report(*failed, viewport={"width": width, "height": 900})
     expect(page.locator("#st .broken").first).to_be_attached()
     seen: set[str] = set()
     in_all = 0
-    while (says := page.locator("#st-says").inner_text()) not in seen and len(seen) < 8:
+    while (says := page.locator("#st-status").inner_text()) not in seen and len(seen) < 8:
         seen.add(says)
         words, overlaps = page.evaluate(OVERLAPS)
         in_all += words
@@ -208,7 +208,7 @@ def test_no_words_in_the_space_time_diagram_cover_others(
 
 
 def test_votes_and_epoch_messages_differ_in_the_legends_as_they_do_in_the_diagram(
-    open_report: Open, failed: tuple[Path, dict[str, Any]]
+    open_report: Open, failed: tuple[Path, Verdict]
 ) -> None:
     page = open_report(*failed)
     look = """(e) => {
@@ -223,10 +223,10 @@ def test_votes_and_epoch_messages_differ_in_the_legends_as_they_do_in_the_diagra
 
 
 def test_an_op_that_is_named_anywhere_leads_to_its_line_with_what_stands_around_it(
-    open_report: Open, failed: tuple[Path, dict[str, Any]]
+    open_report: Open, failed: tuple[Path, Verdict]
 ) -> None:
     page = open_report(*failed)
-    link = page.locator("#reigns a.op").first
+    link = page.locator("#leaderships a.op").first
     index = int(str(link.get_attribute("data-op")))
     lines = (failed[0] / "history.jsonl").read_text().splitlines()
     link.click()

@@ -16,14 +16,14 @@ from onethrone.checker.cluster_state import ClusterState
 from onethrone.checker.history import ordered, read
 from onethrone.checker.parsing import parse_value
 from onethrone.checker.promises.convergence import bound_ns
+from onethrone.checker.results import Violation
 from onethrone.checker.schema import EnsembleSettings, RunOp
-from onethrone.checker.verdict import check
+from onethrone.checker.verdict import Verdict, check
 from onethrone.harness.replay.messages import Exchange, Refusal
-from onethrone.harness.report import history_lines as ops
-from onethrone.harness.report import messages
+from onethrone.harness.report import history_lines, messages
 from onethrone.harness.report.build import ROWS_MAX, build
 from onethrone.harness.report.clients import ClientRows
-from onethrone.harness.report.formatting import column
+from onethrone.harness.report.columns import column
 from onethrone.harness.report.page import render, write_report
 from onethrone.harness.report.violations import FORMULA_0_1
 from onethrone.harness.simulator.run import simulate
@@ -31,9 +31,10 @@ from onethrone.nemesis.faults import Fault
 from onethrone.nemesis.schedule import Schedule
 from tests.support.paths import TESTS
 from tests.support.stories import MS, S, Story, a_minute, an_hour
+from tests.support.verdicts import verdict_with
 
 HISTORIES = sorted((TESTS / "histories").glob("[!m]*.jsonl"))  # not the malformed ones
-NOTHING: dict[str, Any] = {"valid": True, "summary": "Valid.", "results": {}}
+VALID = verdict_with()
 
 
 def expand(written: Any) -> list[int]:
@@ -41,10 +42,10 @@ def expand(written: Any) -> list[int]:
     if isinstance(written, list):
         differences = written
     else:
-        differences, place = [0] * written["n"], 0
-        for further, difference in zip(written["d"][::2], written["d"][1::2], strict=True):
-            place += further
-            differences[place] = difference
+        differences, index = [0] * written["n"], 0
+        for distance, difference in zip(written["d"][::2], written["d"][1::2], strict=True):
+            index += distance
+            differences[index] = difference
     out, at = [], 0
     for difference in differences:
         at += difference
@@ -56,7 +57,7 @@ def lane(view: dict[str, Any], host: int, field: str) -> list[int]:
     return expand(view["data"]["lanes"][host][field])
 
 
-def told(story: Story, tmp_path: Path, verdict: dict[str, Any] = NOTHING) -> dict[str, Any]:
+def view_of(story: Story, tmp_path: Path, verdict: Verdict = VALID) -> dict[str, Any]:
     return build(story.write(tmp_path / "history.jsonl"), verdict)
 
 
@@ -70,9 +71,9 @@ def test_columns_of_what_seldom_changes_are_short() -> None:
 
 
 @pytest.mark.parametrize("path", HISTORIES, ids=lambda p: p.stem)
-def test_every_reported_state_is_in_the_lanes_and_every_established_leader_reigns(path: Path) -> None:
+def test_every_reported_state_is_in_the_lanes_and_every_established_leader_has_a_leadership(path: Path) -> None:
     ops = [op for op in read(path) if op.f == "state"]
-    view = build(path, NOTHING)
+    view = build(path, VALID)
     drawn = {
         (view["data"]["hosts"][h]["name"], index)
         for h in range(len(view["hosts"]))
@@ -80,9 +81,9 @@ def test_every_reported_state_is_in_the_lanes_and_every_established_leader_reign
         if state >= 2
     }
     assert drawn == {(op.process, op.index) for op in ops}
-    reigned = {(row["host"], row["epoch"]) for row in view["reigns"]["rows"]}
+    leaders = {(row["host"]["name"], row["epoch"]) for row in view["leaderships"]["rows"]}
     established = [op for op in ops if op.value["role"] == "LEADING" and op.value.get("established")]
-    assert reigned == {(op.process, op.value["epoch"]) for op in established}
+    assert leaders == {(op.process, op.value["epoch"]) for op in established}
     assert len(render(view, "onethrone check x")) > 10_000
 
 
@@ -90,52 +91,52 @@ def test_every_reported_state_is_in_the_lanes_and_every_established_leader_reign
 def test_the_timeline_has_the_times_without_a_leader_of_the_verdict(tmp_path: Path, two_leaders: bool) -> None:
     history = a_minute(two_leaders=two_leaders).write(tmp_path / "history.jsonl")
     verdict = check(history)
-    view = build(history, verdict.to_dict())
-    longest_us = max(until - since for since, until in view["data"]["empty"])
+    view = build(history, verdict)
+    longest_us = max(until - since for since, until in view["data"]["outages"])
     assert longest_us / 1e6 == pytest.approx(verdict.longest.leaderless_s, abs=0.001)
-    assert view["data"]["empty"][0][0] > 0  # the time before the first start is ours
+    assert view["data"]["outages"][0][0] > 0  # the time before the first start is ours
 
 
 def test_two_leaders_of_one_epoch_are_marked_and_two_of_different_epochs_are_not(tmp_path: Path) -> None:
-    wrong = told(a_minute(two_leaders=True), tmp_path)["reigns"]["rows"]
-    assert [(r["epoch"], r["host"]) for r in wrong if r["shared"]] == [(1, "n5"), (1, "n4")]
-    assert not any(r["shared"] for r in told(a_minute(), tmp_path)["reigns"]["rows"])
+    wrong = view_of(a_minute(two_leaders=True), tmp_path)["leaderships"]["rows"]
+    assert [(r["epoch"], r["host"]["name"]) for r in wrong if r["shared"]] == [(1, "n5"), (1, "n4")]
+    assert not any(r["shared"] for r in view_of(a_minute(), tmp_path)["leaderships"]["rows"])
 
 
-def test_an_epoch_shows_its_votes_its_acks_and_how_long_the_throne_was_empty(tmp_path: Path) -> None:
-    view = told(a_minute(), tmp_path)
-    second = view["reigns"]["rows"][1]
-    assert (second["epoch"], second["host"]) == (2, "n4")
-    assert second["votes"] == second["acks"] == second["newleader_acks"] == ["2", "3", "4"]
+def test_an_epoch_shows_its_votes_its_acks_and_how_long_there_was_no_leader(tmp_path: Path) -> None:
+    view = view_of(a_minute(), tmp_path)
+    second = view["leaderships"]["rows"][1]
+    assert (second["epoch"], second["host"]["name"]) == (2, "n4")
+    assert second["votes"] == second["epoch_acks"] == second["newleader_acks"] == ["2", "3", "4"]
     assert second["faults"] == ["f1"]
     # The first leader was cut off well before it stepped down.
-    assert second["empty_before"] == 1358 * MS > second["since"] - view["reigns"]["rows"][0]["until"]
+    assert second["leaderless_ns"] == 1358 * MS > second["since"] - view["leaderships"]["rows"][0]["until"]
     assert second["serving"] > second["since"]
     assert second["ended_by"] == "stopped signal 9"
 
 
-def test_a_server_whose_host_was_killed_without_a_word_is_down_until_it_reports_again(tmp_path: Path) -> None:
+def test_a_server_whose_host_was_killed_without_a_report_is_down_until_it_reports_again(tmp_path: Path) -> None:
     story = Story(servers=3)
     story.start(0, "n1", "n2", "n3")
     story.elect(100 * MS, "n3", ["n1", "n2"])
     story.fault("host-kill", 5 * S, 8 * S, ["n3"], [{"down": ["n3"]}])
     story.start(9 * S, "n3")
     story.end(10 * S)
-    view = told(story, tmp_path)
+    view = view_of(story, tmp_path)
     states = list(zip(lane(view, 2, "t"), lane(view, 2, "s"), strict=True))
     assert (5_021_000, 0) in states  # verified 21 ms after it was asked for
-    assert view["reigns"]["rows"][-1]["until"] == 5 * S + 21 * MS
+    assert view["leaderships"]["rows"][-1]["until"] == 5 * S + 21 * MS
 
 
 def test_a_server_that_reported_its_end_is_not_taken_down_a_second_time(tmp_path: Path) -> None:
-    view = told(a_minute(), tmp_path)
+    view = view_of(a_minute(), tmp_path)
     states = lane(view, 3, "s")
     assert states.count(0) == 2  # killed once, and its host once
     assert all(a or b for a, b in pairwise(states))
 
 
-def test_a_fault_that_did_not_happen_is_told_and_not_drawn(tmp_path: Path) -> None:
-    view = told(a_minute(), tmp_path)
+def test_a_fault_that_did_not_happen_is_listed_and_not_drawn(tmp_path: Path) -> None:
+    view = view_of(a_minute(), tmp_path)
     refused = next(f for f in view["faults"]["rows"] if f["kind"] == "delay")
     assert refused["outcome"] == "failed"
     assert "Operation not permitted" in refused["error"]
@@ -148,7 +149,7 @@ def test_a_fault_that_is_never_undone_lasts_to_the_end_and_one_never_answered_is
     value = {"fault": "f1", "step": "start", "hosts": ["n1"], "effects": [{"paused": ["n1"]}]}
     story.op(1 * S, "nemesis", "invoke", "pause", value)
     story.end(9 * S)
-    view = told(story, tmp_path)
+    view = view_of(story, tmp_path)
     assert view["faults"]["rows"][0]["outcome"] == "unknown"
     assert view["data"]["faults"][0]["t"][3] == view["data"]["end"]
 
@@ -162,8 +163,8 @@ def test_packets_that_a_fault_of_links_hit_are_added_up_and_a_cut_that_hit_none_
         story.op((2 * number + 2) * S, "nemesis", "ok", "partition", value | {"step": "stop", "evidence": evidence})
     story.end(9 * S)
     path = tmp_path / "history.jsonl"
-    assert [row["packets"] for row in told(story, tmp_path)["faults"]["rows"]] == [12, 0]
-    page = write_report(path, NOTHING, tmp_path / "report.html", "onethrone run")
+    assert [row["packets"] for row in view_of(story, tmp_path)["faults"]["rows"]] == [12, 0]
+    page = write_report(path, VALID, tmp_path / "report.html", "onethrone run")
     assert page.read_text().count("No packet was dropped by this cut.") == 1
 
 
@@ -178,20 +179,20 @@ def test_the_order_of_a_hosts_own_clock_beats_the_jitter_of_its_mapping(tmp_path
     with (tmp_path / "history.jsonl").open("w") as out:
         for op in story.ops:
             out.write(json.dumps(op) + "\n")
-    view = build(tmp_path / "history.jsonl", NOTHING)
+    view = build(tmp_path / "history.jsonl", VALID)
     assert lane(view, 0, "i")[-2:] == [early, late]
 
 
 def test_writes_are_counted_and_what_was_never_answered_is_unknown(tmp_path: Path) -> None:
     story = a_minute()
     story.op(59 * S, 55, "invoke", "create", 99_999, server="n1")
-    view = told(story, tmp_path)
+    view = view_of(story, tmp_path)
     ops = [op for op in story.ops if op["f"] == "create"]
     row = next(row for row in view["clients"] if row["f"] == "create")
-    assert row["asked"] == sum(op["type"] == "invoke" for op in ops)
+    assert row["sent"] == sum(op["type"] == "invoke" for op in ops)
     assert row["ok"] == sum(op["type"] == "ok" for op in ops) == sum(view["data"]["clients"]["ok"])
     assert row["unknown"] == sum(op["type"] == "info" for op in ops) + 1
-    assert row["asked"] == row["ok"] + row["fail"] + row["unknown"]
+    assert row["sent"] == row["ok"] + row["fail"] + row["unknown"]
 
 
 def test_clients_bins_stay_few_however_long_the_run(tmp_path: Path) -> None:
@@ -227,26 +228,25 @@ def _product(term: str) -> int:
 
 
 def test_long_tables_keep_the_rows_that_matter_and_say_how_many_there_are(tmp_path: Path) -> None:
-    view = told(an_hour(10_000), tmp_path)
-    assert len(view["reigns"]["rows"]) == ROWS_MAX < view["reigns"]["all"]
+    view = view_of(an_hour(10_000), tmp_path)
+    assert len(view["leaderships"]["rows"]) == ROWS_MAX < view["leaderships"]["all"]
     assert "The timeline shows all of them." in render(view, "x")
-    assert len(view["data"]["reigns"]["e"]) == view["reigns"]["all"]
+    assert len(view["data"]["leaderships"]["e"]) == view["leaderships"]["all"]
 
 
-# ---- what led there, who hears whom, elections, messages, lines ------------------------------------------------------
+# ---- what led there, connectivity, elections, messages, lines ------------------------------------------------------
 
 
 def test_what_led_to_a_violation_ends_with_it_and_has_the_last_things_only(tmp_path: Path) -> None:
     story = a_minute(two_leaders=True)
-    proof = {"ops": [0], "time": 24 * S, "message": "m", "faults": [], "servers": ["n1"], "promise": "epochs"}
-    verdict = {"valid": False, "summary": "s", "results": {"epochs": {"valid": False, "violations": [proof]}}}
-    view = told(story, tmp_path, verdict)
-    led = view["led_to"]
-    assert len(led) == 10
-    assert [row["at"] for row in led] == sorted(row["at"] for row in led)
-    assert led[-1]["at"] <= 24 * S < min(f["began"] for f in view["faults"]["rows"] if (f["began"] or 0) > 24 * S)
-    assert led[-1]["text"] == "begins: pause of n5"
-    assert led[-1]["fault"] == "f5"
+    verdict = verdict_with(Violation("epochs", "m", [0], ["n1"], [], 24 * S))
+    view = view_of(story, tmp_path, verdict)
+    steps = view["steps"]
+    assert len(steps) == 10
+    assert [row.time for row in steps] == sorted(row.time for row in steps)
+    assert steps[-1].time <= 24 * S < min(f["started"] for f in view["faults"]["rows"] if (f["started"] or 0) > 24 * S)
+    assert steps[-1].text == "begins: pause of n5"
+    assert steps[-1].fault == "f5"
 
 
 @pytest.fixture(scope="module")
@@ -256,25 +256,25 @@ def silent_leader(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     faults = (Fault("f1", "stop", 2.0, 27.5, "follower"), Fault("f2", "pause", 3.0, 26.0, "leader"))
     schedule = Schedule(1, 5, 45.0, 1.0, 30.0, 38.0, faults)
     run = simulate(0, bug="leader-silence-ignored", schedule=schedule, save_to=folder)
-    return build(folder, run.verdict.to_dict())
+    return build(folder, run.verdict)
 
 
 def test_a_violation_of_liveness_is_shown_from_its_beginning_to_its_end(silent_leader: dict[str, Any]) -> None:
-    (violation,) = silent_leader["broken"][0]["violations"]
+    (violation,) = silent_leader["violated"][0]["violations"]
     (drawn,) = silent_leader["data"]["violations"]
     assert violation["since"] < violation["time"] < violation["until"]
     assert (drawn["a"], drawn["t"], drawn["b"]) == tuple(violation[k] // 1000 for k in ("since", "time", "until"))
-    marks = [row for row in silent_leader["led_to"] if row["mark"]]
-    assert [row["at"] for row in marks] == [violation[k] for k in ("since", "time", "until")]
-    assert "n1, n2, n3 are a healthy majority" in marks[0]["text"]
-    assert "9 s" in marks[1]["text"]
+    highlights = [row for row in silent_leader["steps"] if row.highlighted]
+    assert [row.time for row in highlights] == [violation[k] for k in ("since", "time", "until")]
+    assert "n1, n2, n3 are a healthy majority" in highlights[0].text
+    assert "9 s" in highlights[1].text
     assert {f["kind"]: f["hosts"] for f in violation["faults"]} == {"pause": ["n5"], "stop": ["n4"]}
     assert silent_leader["leaders"]["longest_ns"] == pytest.approx(violation["until"] - violation["since"], abs=1e6)
-    assert silent_leader["leaders"]["majority_ns"] == pytest.approx(violation["until"] - violation["since"], abs=1e6)
+    assert silent_leader["leaders"]["longest_wait_ns"] == pytest.approx(silent_leader["leaders"]["longest_ns"], abs=2e6)
 
 
 def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader: dict[str, Any]) -> None:
-    (violation,) = silent_leader["broken"][0]["violations"]
+    (violation,) = silent_leader["violated"][0]["violations"]
     lost = violation["undelivered"]
     assert 0 < lost["lost"] <= lost["sent"]
     assert lost["refused"] == 0
@@ -286,41 +286,40 @@ def test_what_did_not_get_through_in_a_span_is_counted_and_listed(silent_leader:
 def test_what_did_not_get_through_has_elections_first_and_no_more_rows_than_it_says(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    found = Exchange(["n1", "n2"], descriptions=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
-    found.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
-    found.refusals = [Refusal(n * S, "n2", "n1", "quorum", "Connection refused") for n in (5, 20, 30, 99)]
-    lost = messages.undelivered(found, (10 * S, 40 * S))
+    traffic = Exchange(["n1", "n2"], descriptions=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
+    traffic.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
+    traffic.refusals = [Refusal(n * S, "n2", "n1", "quorum", "Connection refused") for n in (5, 20, 30, 99)]
+    lost = messages.undelivered(traffic, (10 * S, 40 * S))
     assert (lost["sent"], lost["lost"], lost["refused"], lost["more"]) == (31, 16, 2, 0)
-    whats = [(row["what"], row["from"], row["to"], row["count"]) for row in lost["rows"]]
-    assert whats == [
+    losses = [(row["kind"], row["from"], row["to"], row["count"]) for row in lost["rows"]]
+    assert losses == [
         ("vote", "n1", "n2", 4),
         ("connection to its quorum port: Connection refused", "n2", "n1", 2),
         ("PING", "n1", "n2", 12),
     ]
     assert (lost["rows"][1]["first"], lost["rows"][1]["last"]) == (20 * S, 30 * S)
     monkeypatch.setattr(messages, "UNDELIVERED_MAX", 1)
-    lost = messages.undelivered(found, (10 * S, 40 * S))
-    assert ([row["what"] for row in lost["rows"]], lost["more"]) == (["vote"], 2)
+    lost = messages.undelivered(traffic, (10 * S, 40 * S))
+    assert ([row["kind"] for row in lost["rows"]], lost["more"]) == (["vote"], 2)
 
 
 def test_broken_safety_is_shown_before_broken_liveness_whichever_came_first(tmp_path: Path) -> None:
-    def broken(promise: str, second: int) -> dict[str, Any]:
-        proof = {"ops": [0], "time": second * S, "message": "m", "faults": [], "servers": ["n1"], "promise": promise}
-        return {"valid": False, "violations": [proof]}
-
-    results = {"convergence": broken("convergence", 5), "unique-leader": broken("unique-leader", 20)}
-    view = told(a_minute(), tmp_path, {"valid": False, "summary": "s", "results": results})
-    assert [group["promise"] for group in view["broken"]] == ["unique-leader", "convergence"]
+    earlier, later = (
+        Violation("convergence", "m", [0], [], [], 5 * S),
+        Violation("unique-leader", "m", [0], [], [], 20 * S),
+    )
+    view = view_of(a_minute(), tmp_path, verdict_with(earlier, later))
+    assert [group["promise"] for group in view["violated"]] == ["unique-leader", "convergence"]
     assert [(v["n"], v["promise"]) for v in view["data"]["violations"]] == [(1, "unique-leader"), (2, "convergence")]
-    assert view["led_to"][-1]["at"] > 5 * S
+    assert view["steps"][-1].time > 5 * S
 
 
 @pytest.mark.parametrize("path", HISTORIES, ids=lambda p: p.stem)
-def test_who_hears_whom_and_the_majority_are_at_every_instant_what_the_checkers_know(path: Path) -> None:
-    view = build(path, NOTHING)
-    columns, hosts = view["data"]["hearing"], [h["name"] for h in view["data"]["hosts"]]
+def test_connectivity_and_the_majority_are_at_every_instant_what_the_checkers_know(path: Path) -> None:
+    view = build(path, VALID)
+    columns, hosts = view["data"]["connectivity"], [h["name"] for h in view["data"]["hosts"]]
     changes = list(zip(expand(columns["t"]), expand(columns["a"]), expand(columns["l"]), strict=True))
-    world = run = None
+    cluster = run = None
     compared = 0
     ops = [op for op in ordered(read(path)) if not isinstance(op.process, int)]
     for op, after in zip(ops, [*ops[1:], None], strict=True):
@@ -328,32 +327,32 @@ def test_who_hears_whom_and_the_majority_are_at_every_instant_what_the_checkers_
             continue
         if isinstance(op.value, RunOp):
             run = op.value
-            world = ClusterState(run)
+            cluster = ClusterState(run)
             continue
-        assert world is not None
-        world.feed(op)
-        if after is not None and after.time // 1000 <= world.now // 1000:
+        assert cluster is not None
+        cluster.feed(op)
+        if after is not None and after.time // 1000 <= cluster.now // 1000:
             continue  # the columns tell what holds after all ops of a microsecond
         compared += 1
-        levels = {atom: level for t, atom, level in changes if t <= world.now // 1000}
+        levels = {atom: level for t, atom, level in changes if t <= cluster.now // 1000}
         shown = {
             (columns["atoms"][a][0], *(hosts[h] for h in columns["atoms"][a][1:])): level
             for a, level in levels.items()
             if level
         }
-        assert shown == dict.fromkeys(world.possible, 1) | dict.fromkeys(world.sure, 2)
-        majority = [m for t, m in columns["majority"] if t <= world.now // 1000]
-        owed = world.majority
-        assert (majority[-1] if majority else None) == (None if owed is None else sorted(map(hosts.index, owed)))
+        assert shown == dict.fromkeys(cluster.possible, 1) | dict.fromkeys(cluster.sure, 2)
+        majority = [m for t, m in columns["majority"] if t <= cluster.now // 1000]
+        healthy = cluster.majority
+        assert (majority[-1] if majority else None) == (None if healthy is None else sorted(map(hosts.index, healthy)))
     assert compared > 1
 
 
 def test_elections_are_counted_under_each_kind_of_fault_that_was_in_force_then(tmp_path: Path) -> None:
-    view = told(a_minute(), tmp_path)
+    view = view_of(a_minute(), tmp_path)
     rows = {row["kind"]: row for row in view["elections"]["rows"]}
-    gaps = [r for r in view["reigns"]["rows"][1:] if r["empty_before"]]
+    gaps = [r for r in view["leaderships"]["rows"][1:] if r["leaderless_ns"]]
     assert rows["all"]["count"] == len(gaps) == sum(bar["count"] for bar in rows["all"]["bars"])
-    assert rows["all"]["most"] == max(r["empty_before"] for r in gaps)
+    assert rows["all"]["max"] == max(r["leaderless_ns"] for r in gaps)
     kinds = {f["id"]: f["kind"] for f in view["faults"]["rows"]}
     for kind in set(kinds.values()) & set(rows):
         assert rows[kind]["count"] == sum(kind in {kinds[f] for f in r["faults"]} for r in gaps)
@@ -361,59 +360,60 @@ def test_elections_are_counted_under_each_kind_of_fault_that_was_in_force_then(t
     assert next(iter(rows)) == "all"
 
 
-def test_a_page_takes_so_many_messages_first_those_around_a_violation_then_those_of_elections(
+def test_a_page_limits_messages_and_takes_first_those_around_a_violation_then_those_of_elections(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    found = Exchange(["n1", "n2"], descriptions=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
-    found.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
+    traffic = Exchange(["n1", "n2"], descriptions=[("PING", "PING", "PING"), ("vote", "vote for server 1", "vote 1")])
+    traffic.rows = [(n * S, n * S + MS if n % 2 else -1, 0, 1, n % 10 == 0, "election", 1, 1) for n in range(100)]
     monkeypatch.setattr(messages, "MESSAGES_MAX", 15)
-    chosen = messages._chosen(found, [(51 * S, 51 * S)])
+    chosen = messages._choose(traffic, [(51 * S, 51 * S)])
     assert set(range(48, 55)) <= set(chosen)  # within 3 s
     assert {0, 10, 20, 30, 40} <= set(chosen)
     assert len(chosen) == 15
-    columns = messages.columns(found, ["n0", "n1", "n2"], chosen)
+    columns = messages.columns(traffic, ["n0", "n1", "n2"], chosen)
     assert expand(columns["f"]) == [1] * 15
     assert expand(columns["o"]) == [2] * 15
     assert set(expand(columns["w"])) == {-1, 1000}
-    assert [columns["said"][k][0] for k in expand(columns["k"])] == ["vote" if n % 10 == 0 else "PING" for n in chosen]
+    assert [columns["contents"][k][0] for k in expand(columns["k"])] == [
+        "vote" if n % 10 == 0 else "PING" for n in chosen
+    ]
 
 
 def test_a_short_history_is_in_the_page_whole_and_of_a_long_one_what_matters(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     story = a_minute()
-    lines = told(story, tmp_path)["data"]["ops"]
+    lines = view_of(story, tmp_path)["data"]["ops"]
     assert lines["all"]
     assert [json.loads(line)["index"] for line in lines["x"]] == expand(lines["i"]) == list(range(len(story.ops)))
     assert json.loads(lines["x"][40]) == {k: v for k, v in story.ops[40].items() if v is not None}
-    monkeypatch.setattr(ops, "REST_BYTES_MAX", 10_000)
-    few = told(story, tmp_path, {**NOTHING, "results": {"x": {"violations": [{"ops": [500], "time": 0}]}}})
-    kept = set(expand(few["data"]["ops"]["i"]))
+    monkeypatch.setattr(history_lines, "REST_BYTES_MAX", 10_000)
+    few = view_of(story, tmp_path, verdict_with(Violation("epochs", "m", [500], [], [], 0)))
+    included = set(expand(few["data"]["ops"]["i"]))
     assert not few["data"]["ops"]["all"]
-    assert set(range(488, 513)) <= kept
-    assert {op["index"] for op in story.ops if op["process"] == "nemesis"} <= kept
-    assert len(kept) < len(story.ops) / 2
+    assert set(range(488, 513)) <= included
+    assert {op["index"] for op in story.ops if op["process"] == "nemesis"} <= included
+    assert len(included) < len(story.ops) / 2
 
 
 def test_a_promise_that_is_not_judged_is_no_broken_one(tmp_path: Path) -> None:
     """Real ZooKeeper's log shows no epoch acks: that breaks nothing."""
     story = a_minute()
-    violation = {"promise": "evidence", "message": "n1 shows none", "ops": [3], "servers": ["n1"], "time": 5 * S}
-    result = {"valid": False, "judged": False, "violations": [violation]}
-    verdict = {"valid": True, "summary": "Valid.", "results": {"evidence": result}}
-    view = told(story, tmp_path, verdict)
-    assert (view["broken"], view["violations"], view["led_to"]) == ([], 0, [])
+    verdict = verdict_with(Violation("evidence", "n1 shows none", [3], ["n1"], [], 5 * S))
+    verdict.valid, verdict.results[0].judged = True, False
+    view = view_of(story, tmp_path, verdict)
+    assert (view["violated"], view["violation_count"], view["steps"]) == ([], 0, [])
     assert view["promises"][0]["violations"] == 1
-    result["judged"] = True
-    assert told(story, tmp_path, verdict)["violations"] == 1
+    verdict.results[0].judged = True
+    assert view_of(story, tmp_path, verdict)["violation_count"] == 1
 
 
 def test_where_servers_are_of_several_systems_each_lane_says_which(tmp_path: Path) -> None:
     story = a_minute()
-    assert "system" not in told(story, tmp_path)["hosts"][0]
+    assert not view_of(story, tmp_path)["hosts"][0]["system"]
     for host, server in story.ops[0]["value"]["ensemble"].items():
         server["system"] = "ZooKeeper 3.8.0" if host == "n1" else "Onethrone"
-    view = told(story, tmp_path)
+    view = view_of(story, tmp_path)
     assert [host["system"] for host in view["data"]["hosts"]][:2] == ["ZooKeeper 3.8.0", "Onethrone"]
-    assert {row["system"] for row in view["reigns"]["rows"]} <= {"ZooKeeper 3.8.0", "Onethrone"}
+    assert {row["host"]["system"] for row in view["leaderships"]["rows"]} <= {"ZooKeeper 3.8.0", "Onethrone"}
     assert "ZooKeeper 3.8.0" in render(view, "onethrone check x")

@@ -42,8 +42,8 @@ def run(tmp_path: Path) -> Path:
 
 
 def test_a_runs_folder_gets_its_report_and_the_command_that_runs_its_schedule_again(run: Path) -> None:
-    done = onethrone("report", run)
-    assert (done.returncode, done.stdout, done.stderr) == (0, f"{run}/report.html\n", "")
+    process = onethrone("report", run)
+    assert (process.returncode, process.stdout, process.stderr) == (0, f"{run}/report.html\n", "")
     page = (run / "report.html").read_text()
     assert f"onethrone run --schedule &#39;{run}&#39;" in page
     assert check(run).headline in page
@@ -51,17 +51,10 @@ def test_a_runs_folder_gets_its_report_and_the_command_that_runs_its_schedule_ag
 
 def test_a_bare_history_gets_its_report_beside_it(tmp_path: Path) -> None:
     history = shutil.copy(HISTORIES / "bad-two-leaders-in-one-epoch.jsonl", tmp_path / "x.jsonl")
-    done = onethrone("report", "--json", history)
-    assert json.loads(done.stdout) == {"report": str(tmp_path / "x.html"), "valid": False}
-    assert done.returncode == 0
+    process = onethrone("report", "--json", history)
+    assert json.loads(process.stdout) == {"report": str(tmp_path / "x.html"), "valid": False}
+    assert process.returncode == 0
     assert "What broke" in (tmp_path / "x.html").read_text()
-
-
-def test_results_json_makes_the_same_report_as_the_verdict_itself(run: Path) -> None:
-    verdict = check(run)
-    first = write_report(run, verdict, run / "1.html", "again").read_text()
-    second = write_report(run, json.loads(verdict.to_json()), run / "2.html", "again").read_text()
-    assert first == second
 
 
 @pytest.mark.parametrize(
@@ -73,20 +66,20 @@ def test_results_json_makes_the_same_report_as_the_verdict_itself(run: Path) -> 
         (lambda folder: (folder / "x").write_text(""), "there is no op in it"),
     ],
 )
-def test_bad_input_is_one_clear_error_and_leaves_nothing_behind(tmp_path: Path, make: object, says: str) -> None:
+def test_bad_input_is_one_clear_error_and_leaves_nothing_behind(tmp_path: Path, make: object, message: str) -> None:
     make(tmp_path)  # type: ignore[operator]
     before = sorted(tmp_path.rglob("*"))
-    done = onethrone("report", tmp_path / "x")
-    assert done.returncode == 254
-    assert says in done.stderr
-    assert "Traceback" not in done.stderr
+    process = onethrone("report", tmp_path / "x")
+    assert process.returncode == 254
+    assert message in process.stderr
+    assert "Traceback" not in process.stderr
     assert sorted(tmp_path.rglob("*")) == before
 
 
 def test_a_report_that_cannot_be_written_says_where(run: Path) -> None:
-    done = onethrone("report", run, "--out", run / "none" / "report.html")
-    assert done.returncode == 254
-    assert f"{run}/none/report.html: the report cannot be written" in done.stderr
+    process = onethrone("report", run, "--out", run / "none" / "report.html")
+    assert process.returncode == 254
+    assert f"{run}/none/report.html: the report cannot be written" in process.stderr
 
 
 def test_the_page_asks_for_nothing_and_lets_only_its_own_blocks_run(run: Path) -> None:

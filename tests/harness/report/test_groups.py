@@ -7,6 +7,7 @@ from typing import Any
 
 from click.testing import CliRunner
 
+from onethrone.checker.group_results import GroupVerdict
 from onethrone.checker.verdict import check
 from onethrone.harness.cli.report import report
 from onethrone.harness.report.build import build
@@ -15,11 +16,12 @@ from onethrone.harness.report.page import render
 from tests.checker.many_groups import HOSTS, told_of
 from tests.checker.story import Story, cut, good
 from tests.support.group_histories import led, together
+from tests.support.verdicts import verdict_with
 
 
 def view_of(story: Story, folder: Path, group: str | None = None) -> dict[str, Any]:
     history = story.write(folder / "history.jsonl")
-    return build(history, check(history).to_dict(), group)
+    return build(history, check(history), group)
 
 
 def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Path) -> None:
@@ -31,7 +33,7 @@ def test_each_group_has_its_own_leaders_until_they_step_down_or_die(tmp_path: Pa
     rows = {row["name"]: row for row in view_of(story, tmp_path)["groups"]}
     bars = {name: [tuple(bar.values()) for bar in row["bars"]] for name, row in rows.items()}
     assert bars == {"orders": [("n1", 1, 10, 70)], "users": [("n2", 1, 20, 20), ("n3", 2, 50, 40)]}
-    assert [(one["host"], one["empty_before"]) for one in rows["users"]["elections"]] == [("n2", 2e9), ("n3", 1e9)]
+    assert [(row["host"], row["leaderless_ns"]) for row in rows["users"]["elections"]] == [("n2", 2e9), ("n3", 1e9)]
 
 
 def test_the_timeline_shows_the_violation_at_the_top_and_explains_no_other_group(tmp_path: Path) -> None:
@@ -42,17 +44,17 @@ def test_the_timeline_shows_the_violation_at_the_top_and_explains_no_other_group
     story = together(late=led(("n2", 1, 6.0)), twice=twice)
 
     def cause(view: dict[str, Any]) -> str:
-        (waited,) = (one for one in view["broken"] if one["promise"] == "convergence")
+        (waited,) = (row for row in view["violated"] if row["promise"] == "convergence")
         return str(waited["violations"][0]["cause"])
 
     view = view_of(story, tmp_path)
     assert [row["name"] for row in view["groups"]] == ["twice", "late"]
     assert cause(view) == ""
-    assert {one["promise"] for one in view["data"]["violations"]} == {"unique-leader"}
+    assert {row["promise"] for row in view["data"]["violations"]} == {"unique-leader"}
 
     view = view_of(story, tmp_path, "late")
     assert cause(view).startswith("None of these servers was an established leader")
-    assert view["led_to"] == []
+    assert view["steps"] == []
 
 
 def test_a_lost_value_is_not_explained_by_a_group_that_may_never_have_held_it(tmp_path: Path) -> None:
@@ -60,7 +62,7 @@ def test_a_lost_value_is_not_explained_by_a_group_that_may_never_have_held_it(tm
     story.drop("read-all", at=8.1)
     story.drop("read-all", at=8.1 + 0.01)
     story.read_all("n1", [[2, 5]], at=8.1)
-    assert view_of(story, tmp_path)["broken"][0]["violations"][0]["cause"].endswith("under no fault.")
+    assert view_of(story, tmp_path)["violated"][0]["violations"][0]["cause"].endswith("under no fault.")
 
 
 def test_the_majority_is_that_of_the_members(tmp_path: Path) -> None:
@@ -69,7 +71,7 @@ def test_the_majority_is_that_of_the_members(tmp_path: Path) -> None:
     story.tell("controller", "info", "group", {"group": "orders", "members": HOSTS}, at=0.05).time = 200_000_000
     story.fault("f1", "partition", cut("n1 n2", "n3 n4 n5"), begin=1.0)
     story.end(at=2.0)
-    assert view_of(story, tmp_path)["data"]["hearing"]["majority"][-1][1] == [0, 1]
+    assert view_of(story, tmp_path)["data"]["connectivity"]["majority"][-1][1] == [0, 1]
 
 
 def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> None:
@@ -78,7 +80,9 @@ def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> 
     for epoch in range(1, 31):
         story.state("n1", "LEADING", "broadcast", at=epoch, epoch=epoch, established=True)
     history = told_of(groups, story).write(tmp_path / "history.jsonl")
-    page = render(build(history, {"groups": {name: {"valid": True} for name in groups}}), "")
+    verdict = verdict_with()
+    verdict.groups = dict.fromkeys(groups, GroupVerdict(True, [], 30, 0.0, 0.0))
+    page = render(build(history, verdict), "")
     assert page.count('<details class="group">') == GROUPS_MAX
     assert BARS_MAX / 2 < page.count("n1 leads epoch") <= BARS_MAX
     assert page.count("<td><bdi>n1</bdi></td>") == ELECTIONS_MAX
@@ -90,10 +94,10 @@ def test_many_groups_with_many_elections_make_a_bounded_page(tmp_path: Path) -> 
 def test_you_choose_the_group_of_the_timeline(tmp_path: Path) -> None:
     together(orders=good(), users=good()).write(tmp_path / "history.jsonl")
 
-    def error(*words: str) -> str:
-        return str(CliRunner().invoke(report, [str(tmp_path), "--group", *words]).exception or "")
+    def error(*arguments: str) -> str:
+        return str(CliRunner().invoke(report, [str(tmp_path), "--group", *arguments]).exception or "")
 
     assert error("users") == ""
     assert "Timeline of group <bdi>users<" in (tmp_path / "report.html").read_text()
     assert "this run has no group 'nobody'" in error("nobody")
-    assert "Markdown has no timeline" in error("users", "--to", "md")
+    assert "--group is only for --to html" in error("users", "--to", "md")

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from onethrone.checker.history import read
 from onethrone.checker.verdict import check
 from onethrone.harness.campaign import coverage
-from onethrone.harness.cli.export import export
+from onethrone.harness.cli.report import report
 from onethrone.harness.experiments.failover.rounds import rounds_of
 from onethrone.harness.export.perfetto import SERVERS, perfetto
 from onethrone.harness.report.build import build
@@ -23,16 +23,16 @@ from tests.support.group_histories import led, together
 
 
 def test_reports_exports_coverage_and_failover_read_every_kind_of_op(tmp_path: Path) -> None:
-    path, seen = tmp_path / "history.jsonl", set[str]()
+    path, kinds = tmp_path / "history.jsonl", set[str]()
     for seed in range(60):
         random_history(seed).write(path)
-        seen.update(op.f for op in read(path))
-        build(path, check(path).to_dict())
+        kinds.update(op.f for op in read(path))
+        build(path, check(path))
         coverage.read_history(path)
         rounds_of(read(path))
         for form in ("edn", "perfetto"):
-            assert CliRunner().invoke(export, ["--to", form, str(path)], catch_exceptions=False).exit_code == 0
-    assert seen >= {"group", "healed", "starved", "recovered", "stored"}
+            assert CliRunner().invoke(report, ["--to", form, str(path)], catch_exceptions=False).exit_code == 0
+    assert kinds >= {"group", "healed", "starved", "recovered", "stored"}
 
 
 @pytest.fixture
@@ -48,8 +48,8 @@ def two_groups(tmp_path: Path) -> Path:
 
 
 def test_a_story_names_the_leaders_of_the_group_that_broke_the_promise(two_groups: Path) -> None:
-    told = story(read(two_groups), check(two_groups), "unique-leader")
-    assert told.startswith("n2 leads epoch 1; n3 leads epoch 1; and unique-leader is broken")
+    narrative = story(read(two_groups), check(two_groups), "unique-leader")
+    assert narrative.startswith("n2 leads epoch 1; n3 leads epoch 1; and unique-leader is broken")
 
 
 def test_a_campaign_takes_no_leader_of_one_group_for_that_of_another(two_groups: Path) -> None:
@@ -57,16 +57,18 @@ def test_a_campaign_takes_no_leader_of_one_group_for_that_of_another(two_groups:
 
 
 def test_the_live_view_follows_one_group(two_groups: Path) -> None:
-    scene = RunStatus()
+    status = RunStatus()
     for op in read(two_groups):
-        scene.feed(op)
-    assert [event.text for event in scene.events if event.kind == "leader"] == ["n1 leads epoch 5"]
-    assert scene.group == "orders"
+        status.feed(op)
+    assert [event.text for event in status.events if event.kind == "leader"] == ["n1 leads epoch 5"]
+    assert status.group == "orders"
 
 
 def test_a_trace_has_a_track_for_each_server_in_each_group(two_groups: Path) -> None:
-    events = [one for one in json.loads("".join(perfetto(read(two_groups))))["traceEvents"] if one["pid"] == SERVERS]
-    tracks = {one["tid"]: one["args"]["name"] for one in events if one["name"] == "thread_name"}
-    leading = [(tracks[one["tid"]], one["ts"]) for one in events if one["name"] == "LEADING epoch 5"]
+    events = [
+        event for event in json.loads("".join(perfetto(read(two_groups))))["traceEvents"] if event["pid"] == SERVERS
+    ]
+    tracks = {event["tid"]: event["args"]["name"] for event in events if event["name"] == "thread_name"}
+    leading = [(tracks[event["tid"]], event["ts"]) for event in events if event["name"] == "LEADING epoch 5"]
     assert leading == [("n1 in orders", 1e6), ("n1 in orders", 9e6)]
-    assert sum(one["ph"] == "B" for one in events) == sum(one["ph"] == "E" for one in events)
+    assert sum(event["ph"] == "B" for event in events) == sum(event["ph"] == "E" for event in events)

@@ -4,43 +4,35 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 from playwright.sync_api import expect
 
+from onethrone.checker.results import Violation
+from onethrone.checker.verdict import Verdict
 from tests.checker.story import Story, cut
 from tests.harness.report.pages import lane_point, view
 from tests.support.browser import Open
 from tests.support.group_histories import led, together
 from tests.support.stories import S, a_minute
+from tests.support.verdicts import verdict_with
 
 pytestmark = pytest.mark.browser
 
 
-def without_leader(since: int, until: int) -> dict[str, Any]:
+def without_leader(since: int, until: int) -> Verdict:
     """A verdict: a majority had no common leader between these seconds."""
-    violation = {
-        "promise": "convergence",
-        "message": f"n1, n2, n3 had no common leader for {until - since}.0 s",
-        "ops": [1],
-        "servers": ["n1", "n2", "n3"],
-        "faults": [{"fault": "f1", "f": "pause", "hosts": ["n4"], "surely": True}],
-        "time": (since + 9) * S,
-        "since": since * S,
-        "until": until * S,
-    }
-    return {
-        "valid": False,
-        "summary": "Invalid: convergence broken; first at 29 s.",
-        "results": {"convergence": {"valid": False, "violations": [violation], "stats": {}}},
-    }
+    message = f"n1, n2, n3 had no common leader for {until - since}.0 s"
+    faults = [{"fault": "f1", "f": "pause", "hosts": ["n4"], "surely": True}]
+    times = (since + 9) * S, since * S, until * S
+    violation = Violation("convergence", message, [1], ["n1", "n2", "n3"], faults, *times)
+    return verdict_with(violation, summary="Invalid: convergence broken; first at 29 s.")
 
 
 def test_a_violation_of_liveness_is_shown_whole_wherever_it_is_jumped_to(open_report: Open) -> None:
     page = open_report(a_minute(), without_leader(20, 33))
     box = page.locator(".violation")
-    for words in ("20.000 s to 33.000 s", "13.00 s, bound 9.00 s", "n1 n2 n3", "the bound of 9 s runs out"):
+    for words in ("20.000 s to 33.000 s", "13.00 s, bound 9.00 s", "n1 n2 n3", "the time bound of 9 s runs out"):
         expect(box).to_contain_text(words)
     jumps: list[Callable[[], None]] = [
         lambda: page.locator("[data-violation]").click(),
@@ -96,7 +88,7 @@ def test_a_leader_that_cannot_lead_is_drawn_as_such(
     story.elect("n3", epoch=1, at=0.5)
     story.fault("f1", kind, effects, begin=2, end=until_s)
     story.end(at=until_s + 1)
-    page = open_report(tmp_path, story.check(tmp_path).to_dict())
+    page = open_report(tmp_path, story.check(tmp_path))
     page.add_init_script(RECORD_LABELS)
     page.reload()
     page.wait_for_function("() => window.labels.includes('epoch 1 · n3')")
@@ -108,7 +100,7 @@ def test_each_group_has_a_row_with_its_elections_and_many_rows_are_folded(open_r
     hostile = "</noscript><img src=x>"
     stories = {f"s{number}": led(("n1", 1, 1.0)) for number in range(10)}
     story = together(**stories, **{hostile: led(("n2", 7, 2.0))}, late=led(("n3", 1, 6.0)))
-    page = open_report(tmp_path, story.check(tmp_path).to_dict())
+    page = open_report(tmp_path, story.check(tmp_path))
     expect(page.locator("#timeline-h")).to_have_text("Timeline of group late")
     rows = page.locator("#groups .group:visible")
     expect(rows).to_have_count(10)

@@ -14,9 +14,9 @@ from tests.support.paths import HISTORIES
 
 
 def markdown(path: Path, capsys: pytest.CaptureFixture[str]) -> str:
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exit_info:
         main(["report", str(path), "--to", "md"])
-    assert ended.value.code == 0
+    assert exit_info.value.code == 0
     return capsys.readouterr().out
 
 
@@ -27,33 +27,33 @@ def test_a_violation_says_what_when_who_why_and_how_to_see_it_again(
     folder.mkdir(parents=True)
     (folder / "history.jsonl").write_bytes((HISTORIES / "bad-deaf-leader-stays.jsonl").read_bytes())
     (folder / "schedule.json").write_text("{}")
-    found = markdown(folder, capsys)
-    assert found.startswith("## stepping-down broken: n3 led epoch 1 without a quorum for 1.93 s")
-    assert "| When | 3.720 s after the run began |" in found
-    assert "| Servers | n3 |" in found
-    assert "| Faults then | partition of n3 |" in found
-    assert "| Began | 2026-12-21 07:36:20 UTC |" in found
-    assert "**What happened:** n3 leads epoch 1;" in found
-    assert "| Judged by | Onethrone " in found
-    assert "$ onethrone run --schedule 20261221T073620Z-nightly.zip" in found
-    assert re.findall(r'^\{"index":(\d+)', found, re.MULTILINE) == ["10", "21", "24"]
+    output = markdown(folder, capsys)
+    assert output.startswith("## stepping-down broken: n3 led epoch 1 without a quorum for 1.93 s")
+    assert "| When | 3.720 s after the run began |" in output
+    assert "| Servers | n3 |" in output
+    assert "| Faults then | partition of n3 |" in output
+    assert "| Started | 2026-12-21 07:36:20 UTC |" in output
+    assert "**What happened:** n3 leads epoch 1;" in output
+    assert "| Judged by | Onethrone " in output
+    assert "$ onethrone run --schedule 20261221T073620Z-nightly.zip" in output
+    assert re.findall(r'^\{"index":(\d+)', output, re.MULTILINE) == ["10", "21", "24"]
 
 
 def test_a_run_that_proves_nothing_says_why(capsys: pytest.CaptureFixture[str]) -> None:
-    found = markdown(HISTORIES / "unknown-no-fault-verified.jsonl", capsys)
-    assert found.startswith("## Unknown: ")
-    assert "\n- " in found
+    output = markdown(HISTORIES / "unknown-no-fault-verified.jsonl", capsys)
+    assert output.startswith("## Unknown: ")
+    assert "\n- " in output
 
 
 def test_a_night_lists_each_distinct_failure_and_what_was_not_shown(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lost = broke("lost-write", "value 7 was lost by n1")
-    found = markdown(night(tmp_path / "n", lost, lost, broke("epoch-decreased", "n2's epoch fell"), None), capsys)
-    assert found.startswith("## Invalid: 2 distinct failures; 3 of 4 runs")
-    assert "### durability broken: value 7 was lost by n1" in found
-    assert "2 runs of onethrone, first with 3 servers, mix all, seed 7, after 1.500 s." in found
-    assert "### epochs broken" in found
+    output = markdown(night(tmp_path / "n", lost, lost, broke("epoch-decreased", "n2's epoch fell"), None), capsys)
+    assert output.startswith("## Invalid: 2 distinct failures; 3 of 4 runs")
+    assert "### durability broken: value 7 was lost by n1" in output
+    assert "2 runs of onethrone, first with 3 servers, mix all, seed 7, after 1.500 s." in output
+    assert "### epochs broken" in output
     ran_nothing = "### Not shown\n\n- nothing was run\n- the ensemble lab:3 gave no run\n"
     assert markdown(night(tmp_path / "v"), capsys).endswith(ran_nothing)
 

@@ -5,11 +5,15 @@ from __future__ import annotations
 import re
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
+from onethrone.checker.results import Reason, Result, Violation
+from onethrone.checker.verdict import Verdict
 from tests.harness.report.pages import VALID, invalid, lane_point, view
 from tests.support.browser import RERUN, Open, globals_of
 from tests.support.stories import S, a_minute, an_hour
+from tests.support.verdicts import verdict_with
 
 pytestmark = pytest.mark.browser
 
@@ -117,7 +121,7 @@ def test_hovering_a_fault_shows_from_whom_packets_are_dropped(open_report: Open)
     page = open_report(a_minute(), VALID)
     x, y = lane_point(page, 0, 10.0)
     page.mouse.move(x, y + 26)
-    expect(page.locator("#tip")).to_contain_text("n1 hears nothing from n2, n3, n4")
+    expect(page.locator("#tip")).to_contain_text("n1 receives nothing from n2, n3, n4")
     page.mouse.move(x, y + 40)
     expect(page.locator("#tip")).to_contain_text("partition f1")
     expect(page.locator("#tip")).to_contain_text("n2 n3 n4")
@@ -225,13 +229,13 @@ def test_a_violation_says_what_when_who_and_under_which_faults_and_is_jumped_to(
     box = page.locator(".violation")
     for words in ("unique-leader", "two established leaders", "9.379 s", "n4 n5", "partition f1"):
         expect(box).to_contain_text(words)
-    expect(page.locator("#reigns tr.alarm")).to_have_count(2)
+    expect(page.locator("#leaderships tr.alarm")).to_have_count(2)
     page.locator("[data-violation]").click()
     from_, until = view(page)
     assert from_ < 9.379e6 < until
     assert until - from_ < 15e6
     assert pixels(page, "--bad") > 100
-    first = verdict["results"]["unique-leader"]["violations"][0]["ops"][0]
+    first = verdict.violations[0].ops[0]
     box.get_by_role("link", name=f"op {first}").click()
     expect(page.locator(f"#op-{first} pre")).to_be_visible()
     expect(page.locator(f"#op-{first} pre")).to_contain_text('"epoch_acks"')
@@ -254,26 +258,10 @@ def test_text_from_a_host_stays_text_wherever_it_stands(open_report: Open) -> No
         if op["f"] == "run":
             op["value"]["name"] = op["value"]["system"] = HOSTILE
     reason = next(op for op in story.ops if op["f"] == "state" and op["value"]["reason"] == HOSTILE)
-    violation = {
-        "promise": HOSTILE,
-        "message": HOSTILE,
-        "ops": [reason["index"]],
-        "servers": [HOSTILE],
-        "faults": [HOSTILE],
-        "time": reason["time"],
-    }
-    page = open_report(
-        story,
-        {
-            "valid": "unknown",
-            "summary": HOSTILE,
-            "notes": [HOSTILE],
-            "reasons": [HOSTILE],
-            "results": {
-                HOSTILE: {"valid": False, "violations": [violation], "stats": {HOSTILE: HOSTILE}, "reasons": [HOSTILE]}
-            },
-        },
-    )
+    faults = [{"fault": HOSTILE, "f": HOSTILE, "hosts": [HOSTILE], "surely": True}]
+    violation = Violation(HOSTILE, HOSTILE, [reason["index"]], [HOSTILE], faults, reason["time"])
+    result = Result(HOSTILE, False, [violation], unknown=[Reason(HOSTILE, HOSTILE)], stats={HOSTILE: HOSTILE})
+    page = open_report(story, Verdict("unknown", HOSTILE, result.unknown, [result], [HOSTILE], {}, {}))
     shown = HOSTILE.replace("\u202e", "\\u202e").replace("\x1b", "\\u001b")
     expect(page.locator("#verdict")).to_have_text(shown)
     expect(page.locator("#epochs")).to_contain_text(shown)
@@ -366,9 +354,8 @@ def test_a_browser_that_cannot_read_the_data_says_so_and_shows_the_rest(open_rep
 
 def test_folded_violations_are_open_on_paper_and_folded_again_after_it(open_report: Open) -> None:
     story = a_minute(two_leaders=True)
-    verdict = invalid(story)
-    found = verdict["results"]["unique-leader"]
-    found["violations"] = [found["violations"][0] | {"message": f"violation {n}"} for n in range(1, 8)]
+    (first,) = invalid(story).violations
+    verdict = verdict_with(*(replace(first, message=f"violation {n}") for n in range(1, 8)))
     page = open_report(story, verdict)
     folded, last = page.locator("details.more"), page.get_by_text("violation 7", exact=True)
     expect(folded.locator("> summary")).to_have_text("6 more violations")
@@ -403,6 +390,6 @@ def test_without_javascript_everything_but_the_timeline_is_there(open_report: Op
     story = a_minute(two_leaders=True)
     page = open_report(story, invalid(story), java_script_enabled=False)
     expect(page.locator("h1")).to_contain_text("Invalid")
-    expect(page.locator("#reigns tbody tr")).to_have_count(5)
+    expect(page.locator("#leaderships tbody tr")).to_have_count(5)
     expect(page.locator("#faults tbody tr")).to_have_count(8)
     expect(page.locator("#timeline noscript")).to_be_visible()

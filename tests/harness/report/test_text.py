@@ -12,24 +12,27 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from onethrone.checker.history import Op
+from onethrone.checker.results import Violation
 from onethrone.harness.report.build import _summary, build
-from onethrone.harness.report.formatting import Strings, duration, stat, timestamp, visible
+from onethrone.harness.report.columns import StringTable
+from onethrone.harness.report.formatting import duration, format_field, timestamp, visible
 from onethrone.harness.report.narrative import describe_op
 from onethrone.harness.report.page import render
 from tests.checker.story import Story, cut
 from tests.support.stories import MS, S
+from tests.support.verdicts import verdict_with
 
 
 @pytest.mark.parametrize("role", ["LOOKING", "FOLLOWING"])
 def test_what_a_server_did_not_report_is_left_out(role: str) -> None:
     op = Op(0, 0, "n1", "info", "state", {"role": role})
-    assert _summary(op, op.value) == role
+    assert _summary(op) == role
     assert describe_op(op) == f"n1 is {role}"
 
 
 def test_rates_and_times_are_written_with_their_units() -> None:
-    assert stat("bytes_per_s", 19262) == ("bytes", "19262/s")
-    assert stat("bound_s", 3.25) == ("bound", "3.25 s")
+    assert format_field("bytes_per_s", 19262) == ("bytes", "19262/s")
+    assert format_field("bound_s", 3.25) == ("bound", "3.25 s")
 
 
 def test_one_of_a_thing_is_singular(tmp_path: Path) -> None:
@@ -37,12 +40,12 @@ def test_one_of_a_thing_is_singular(tmp_path: Path) -> None:
     story.elect("n3", epoch=1, at=0.5)
     story.fault("f1", "partition", cut("n3", "n1", "n2"), begin=2, end=7)
     story.end(at=8)
-    page = render(build(tmp_path, story.check(tmp_path).to_dict()), "")
+    page = render(build(tmp_path, story.check(tmp_path)), "")
     assert set(re.findall(r" 1 (epochs?|faults?|violations?)\b", page)) == {"epoch", "fault", "violation"}
 
 
 def test_a_full_table_of_texts_says_so() -> None:
-    strings = Strings(10)
+    strings = StringTable(10)
     assert strings.add("12345678") == strings.add("12345678") == 1
     assert strings.add("abcdefgh") == -1
     assert strings.full
@@ -123,7 +126,6 @@ def test_no_value_of_any_op_keeps_the_report_from_being_written(
         for index, (process, kind, f, value) in enumerate(ops):
             op = {"index": index, "time": index * S, "process": process, "type": kind, "f": f, "value": value}
             out.write(json.dumps(op) + "\n")
-    proof = {"ops": [0], "time": 0, "message": "m", "faults": [{"fault": "f1"}, "f2"], "servers": ["n1"]}
-    verdict = {"valid": False, "summary": "s", "results": {"epochs": {"valid": False, "violations": [proof]}}}
+    verdict = verdict_with(Violation("epochs", "m", [0], ["n1"], [], 0))
     page = render(build(path, verdict), "x")
     assert page.count("<script") == 4

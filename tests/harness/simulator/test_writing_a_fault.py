@@ -9,7 +9,8 @@ import pytest
 from onethrone.checker.history import Op
 from onethrone.checker.verdict import Verdict
 from onethrone.harness import UsageError
-from onethrone.harness.report.faults import Faults
+from onethrone.harness.common.timeline import Timeline
+from onethrone.harness.report.faults import style
 from onethrone.harness.report.narrative import story
 from onethrone.harness.shrink.search import Case, Search
 from onethrone.harness.simulator.fault_models import FAULT_MODELS
@@ -67,12 +68,8 @@ def test_a_whole_run_with_it_keeps_its_promises_and_its_report_names_it(kind: st
     schedule = Schedule(7, 3, 30.0, 1.0, 20.0, 25.0, (made(kind),))
     run = simulate(7, servers=3, schedule=schedule)
     assert not run.broken
-    faults = Faults()
-    for op in run.ops:
-        if op.process == "nemesis":
-            faults.feed(op)
-    [row] = faults.faults.values()
-    assert (row.kind, row.group, row.outcome) == (kind, "poor", "verified")
+    [fault] = Timeline.of(run.ops).faults.values()
+    assert (fault.kind, style(fault), fault.outcome) == (kind, "poor", "verified")
 
 
 def search(case: Case, fails: Callable[[Case], bool]) -> Case:

@@ -27,61 +27,61 @@ RUN = {
     "settings": {"tick_ms": 100, "init_limit": 5, "sync_limit": 2, "max_notification_interval_ms": 500},
 }
 
-# A run, as the view sees one: a history that grows, and lines that are said.  It obeys what it reads from a FIFO.
+# A run, as the view sees one: a history that grows, and lines that are logged.  It obeys what it reads from a FIFO.
 RUNNER = """
 import os, sys, threading
 from pathlib import Path
 from onethrone.harness.common.progress import LogFile, Progress
 from onethrone.harness.watch import screen
-screen.PATIENCE_S = 60
+screen.STOP_TIMEOUT_S = 60
 drawing, draw = threading.Lock(), screen.Screen._draw
 def draw_unless_held(self):
     with drawing:
         draw(self)
 screen.Screen._draw = draw_unless_held
-folder, orders = Path(sys.argv[1]), open(sys.argv[2])
+folder, requests = Path(sys.argv[1]), open(sys.argv[2])
 progress = Progress(quiet="quiet" in sys.argv)
 with LogFile(folder / "controller.log"), screen.view(folder / "history.jsonl", folder / "schedule.json", progress):
-    for order in orders:
-        what, _, rest = order.rstrip("\\n").partition(" ")
-        if what == "say":
+    for request in requests:
+        what, _, rest = request.rstrip("\\n").partition(" ")
+        if what == "log":
             progress.log(rest)
         elif what == "break":
             screen.frame = lambda *_: 1 / 0
         elif what == "hold":
             with drawing:
                 os.write(2, f"\\x1b]0;{rest}\\x07".encode())  # a title, which no row shows
-                next(orders)
+                next(requests)
         elif what == "end":
             break
 progress.log("the run has ended")
 """
 
 
-class Staged:
+class StagedRun:
     """A terminal in which a run is watched that the test plays."""
 
-    def __init__(self, folder: Path, columns: int, rows: int, env: dict[str, str], *words: str) -> None:
+    def __init__(self, folder: Path, columns: int, rows: int, env: dict[str, str], *arguments: str) -> None:
         self.history = folder / "history.jsonl"
         self._time = 0
         self._index = 0
-        os.mkfifo(folder / "orders")
-        runner = [sys.executable, "-c", RUNNER, str(folder), str(folder / "orders"), *words]
+        os.mkfifo(folder / "requests")
+        runner = [sys.executable, "-c", RUNNER, str(folder), str(folder / "requests"), *arguments]
         self.folder = folder
         self.terminal = Terminal(runner, columns=columns, rows=rows, env=env)
-        self._orders = (folder / "orders").open("w", buffering=1)
+        self._requests = (folder / "requests").open("w", buffering=1)
 
-    def order(self, text: str) -> None:
-        self._orders.write(text + "\n")
+    def send(self, text: str) -> None:
+        self._requests.write(text + "\n")
 
     @contextmanager
     def held(self) -> Iterator[None]:
         """While this lasts the terminal has the whole of the last frame, and no other is on its way."""
         mark = f"held {len(self.terminal.sent)}"
-        self.order(f"hold {mark}")
+        self.send(f"hold {mark}")
         self.terminal.until(lambda: f"{mark}\x07" in self.terminal.sent, "the end of a frame")
         yield
-        self.order("go on")
+        self.send("go on")
 
     def until(self, text: str, why: str) -> None:
         """Wait for a frame with that text, and for the rest of it."""
@@ -89,7 +89,7 @@ class Staged:
         with self.held():
             pass
 
-    def tell(self, process: str | int, kind: str, f: str, value: Any, after_s: float = 0.01) -> None:
+    def append(self, process: str | int, kind: str, f: str, value: Any, after_s: float = 0.01) -> None:
         self._time += int(after_s * 1e9)
         op = {"index": self._index, "time": self._time, "process": process, "type": kind, "f": f, "value": value}
         self._index += 1
@@ -98,35 +98,35 @@ class Staged:
 
     def begin(self) -> None:
         """Five servers follow n5 in epoch 1."""
-        self.tell("controller", "info", "run", RUN)
+        self.append("controller", "info", "run", RUN)
         for n in range(1, 6):
-            self.tell(f"n{n}", "info", "started", {"sid": n})
+            self.append(f"n{n}", "info", "started", {"sid": n})
         self.lead(5, 1)
         for n in range(1, 5):
             self.follow(n, 5, 1)
 
     def lead(self, n: int, epoch: int) -> None:
         about = {"accepted_epoch": epoch, "current_epoch": epoch, "epoch": epoch, "leader": n, "established": True}
-        self.tell(f"n{n}", "info", "state", {"sid": n, "role": "LEADING", "phase": "broadcast"} | about)
+        self.append(f"n{n}", "info", "state", {"sid": n, "role": "LEADING", "phase": "broadcast"} | about)
 
     def follow(self, n: int, leader: int, epoch: int) -> None:
         about = {"accepted_epoch": epoch, "current_epoch": epoch, "epoch": epoch, "leader": leader}
-        self.tell(f"n{n}", "info", "state", {"sid": n, "role": "FOLLOWING", "phase": "broadcast"} | about)
+        self.append(f"n{n}", "info", "state", {"sid": n, "role": "FOLLOWING", "phase": "broadcast"} | about)
 
     def close(self) -> None:
-        self._orders.close()
+        self._requests.close()
         self.terminal.__exit__(None, None, None)
 
 
-Stage = Callable[..., Staged]
+Stage = Callable[..., StagedRun]
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> Iterator[Stage]:
-    staged: list[Staged] = []
+    staged: list[StagedRun] = []
 
-    def make(columns: int = 100, rows: int = 30, *words: str, **env: str) -> Staged:
-        staged.append(Staged(tmp_path, columns, rows, env, *words))
+    def make(columns: int = 100, rows: int = 30, *arguments: str, **env: str) -> StagedRun:
+        staged.append(StagedRun(tmp_path, columns, rows, env, *arguments))
         return staged[-1]
 
     yield make
@@ -137,29 +137,29 @@ def stage(tmp_path: Path) -> Iterator[Stage]:
 def test_servers_leader_epoch_faults_and_clients_are_seen_and_lines_stay_above(stage: Stage) -> None:
     staged = stage()
     terminal = staged.terminal
-    staged.order("say hosts are being made")
-    terminal.until(lambda: terminal.shows("hosts are being made"), "a line is said before the history begins")
+    staged.send("log hosts are being made")
+    terminal.until(lambda: terminal.shows("hosts are being made"), "a line is logged before the history begins")
     staged.begin()
-    staged.tell("controller", "info", "phase", {"phase": "storm"})
+    staged.append("controller", "info", "phase", {"phase": "storm"})
     cut = {"fault": "f1", "step": "start", "hosts": ["n1", "n2"], "targets": ["n1"], "effects": []}
-    staged.tell("nemesis", "invoke", "partition", cut)
-    staged.tell("nemesis", "ok", "partition", cut | {"evidence": {"n1": 1}})
-    staged.tell("n2", "info", "stopped", {"how": "SIGKILL"})
-    staged.tell(0, "invoke", "create", 1)
-    staged.tell(0, "ok", "create", 1)
+    staged.append("nemesis", "invoke", "partition", cut)
+    staged.append("nemesis", "ok", "partition", cut | {"evidence": {"n1": 1}})
+    staged.append("n2", "info", "stopped", {"how": "SIGKILL"})
+    staged.append(0, "invoke", "create", 1)
+    staged.append(0, "ok", "create", 1)
     staged.until("create 1, 1 ok", "what clients did")
-    seen = terminal.screen
-    assert any(line.startswith("n1  FOLLOWING") and "epoch 1" in line and "f1 partition" in line for line in seen)
-    assert any(line.startswith("n2  down") for line in seen)
-    assert any(line.startswith("n5  LEADING") for line in seen)
-    assert any(line.startswith("faults   f1 partition n1") for line in seen)
-    assert any("storm: faults overlap" in line and "seed 7" in line for line in seen)
-    assert any(line.startswith("so far   no violation found · 1 epoch · 1 fault verified") for line in seen)
+    rows = terminal.screen
+    assert any(line.startswith("n1  FOLLOWING") and "epoch 1" in line and "f1 partition" in line for line in rows)
+    assert any(line.startswith("n2  down") for line in rows)
+    assert any(line.startswith("n5  LEADING") for line in rows)
+    assert any(line.startswith("faults   f1 partition n1") for line in rows)
+    assert any("storm: faults overlap" in line and "seed 7" in line for line in rows)
+    assert any(line.startswith("so far   no violation found · 1 epoch · 1 fault verified") for line in rows)
     for n in range(5):
-        staged.order(f"say line {n}")
-    staged.until("line 4", "said lines")
-    said = [n for n, line in enumerate(terminal.screen) if "s  line " in line or "hosts are being made" in line]
-    assert said == list(range(6))  # above, in their order, and none is lost
+        staged.send(f"log line {n}")
+    staged.until("line 4", "logged lines")
+    logged = [n for n, line in enumerate(terminal.screen) if "s  line " in line or "hosts are being made" in line]
+    assert logged == list(range(6))  # above, in their order, and none is lost
     assert sum(line.startswith("n5 ") for line in terminal.screen) == 1  # the view is there once
 
 
@@ -168,8 +168,8 @@ def test_at_the_end_the_view_is_gone_and_the_lines_are_there(stage: Stage) -> No
     staged.begin()
     terminal = staged.terminal
     terminal.until(lambda: terminal.shows("LEADING"), "the view")
-    staged.order("say a last line")
-    staged.order("end")
+    staged.send("log a last line")
+    staged.send("end")
     assert terminal.ended() == 0
     assert [line.split("s  ")[1] for line in terminal.screen] == ["a last line", "the run has ended"]
     assert termios.tcgetattr(terminal.slave) == terminal.modes
@@ -179,7 +179,7 @@ def test_a_violation_is_seen_while_the_run_goes_on(stage: Stage) -> None:
     staged = stage()
     staged.begin()
     staged.lead(4, 1)
-    staged.tell("controller", "info", "phase", {"phase": "storm"}, after_s=5)
+    staged.append("controller", "info", "phase", {"phase": "storm"}, after_s=5)
     terminal = staged.terminal
     staged.until("1 violation found", "the second leader of epoch 1")
     assert terminal.shows("epoch 1 has two established leaders: n5")
@@ -188,14 +188,14 @@ def test_a_violation_is_seen_while_the_run_goes_on(stage: Stage) -> None:
 def test_a_narrower_terminal_gets_narrower_lines_and_no_remains(stage: Stage) -> None:
     staged = stage(120, 30)
     terminal = staged.terminal
-    staged.order("say first")
+    staged.send("log first")
     staged.begin()
     terminal.until(lambda: terminal.shows("seed 7"), "the view")
     for columns in (90, 41, 24):
         with staged.held():
             terminal.resize(columns, 30)
         staged.follow(1, 5, 1)
-        staged.order(f"say at {columns}")
+        staged.send(f"log at {columns}")
         staged.until(f"at {columns}", "it is drawn anew")
         assert all(len(line) < columns for line in terminal.screen)
         assert sum(line.startswith("n5 ") for line in terminal.screen) == 1
@@ -209,8 +209,8 @@ def test_text_of_hosts_moves_no_cursor(stage: Stage) -> None:
     staged = stage()
     staged.begin()
     evil = "\x1b[2J\x1b]0;owned\x07\r\n\tf9"
-    staged.tell("nemesis", "invoke", evil, {"fault": evil, "step": "start", "hosts": [evil], "effects": []})
-    staged.order("say \x1b[31mred\x1b[2J")
+    staged.append("nemesis", "invoke", evil, {"fault": evil, "step": "start", "hosts": [evil], "effects": []})
+    staged.send("log \x1b[31mred\x1b[2J")
     terminal = staged.terminal
     terminal.until(lambda: terminal.shows("red") and terminal.shows("f9"), "the texts, as texts")
     assert "\x1b[2J" not in terminal.sent
@@ -223,13 +223,13 @@ def test_an_error_in_drawing_ends_the_view_and_not_the_run(stage: Stage) -> None
     staged.begin()
     terminal = staged.terminal
     terminal.until(lambda: terminal.shows("LEADING"), "the view")
-    staged.order("break")
-    staged.order("say after that")
+    staged.send("break")
+    staged.send("log after that")
     staged.follow(1, 5, 1)
     terminal.until(lambda: terminal.shows("after that"), "lines are printed as they come")
-    staged.order("say and then")
+    staged.send("log and then")
     terminal.until(lambda: terminal.shows("and then"), "lines are printed as they come")
-    staged.order("end")
+    staged.send("end")
     assert terminal.ended() == 0
     assert not any("Traceback" in line for line in terminal.lines)
     assert "ZeroDivisionError" in (staged.folder / "controller.log").read_text()
@@ -239,31 +239,31 @@ def test_an_error_in_drawing_ends_the_view_and_not_the_run(stage: Stage) -> None
 def test_a_terminal_that_cannot_move_its_cursor_gets_plain_lines(stage: Stage, env: dict[str, str]) -> None:
     staged = stage(**env)
     staged.begin()
-    staged.order("say plain")
+    staged.send("log plain")
     staged.terminal.until(lambda: staged.terminal.shows("plain"), "the line")
-    staged.order("end")
+    staged.send("end")
     assert staged.terminal.ended() == 0
     assert "\x1b" not in staged.terminal.sent
     assert "LEADING" not in staged.terminal.sent
 
 
-def test_quiet_draws_nothing_and_says_nothing(stage: Stage) -> None:
+def test_quiet_draws_nothing_and_prints_nothing(stage: Stage) -> None:
     staged = stage(100, 30, "quiet")
     staged.begin()
-    staged.order("say something")
-    staged.order("end")
+    staged.send("log something")
+    staged.send("end")
     assert staged.terminal.ended() == 0
     assert staged.terminal.sent == ""
     assert "something" in (staged.folder / "controller.log").read_text()
 
 
 def test_without_a_terminal_there_are_plain_lines(tmp_path: Path) -> None:
-    (tmp_path / "orders").write_text("say one\nsay two\nend\n")
+    (tmp_path / "requests").write_text("log one\nlog two\nend\n")
     (tmp_path / "history.jsonl").write_text(
         json.dumps({"index": 0, "time": 0, "process": "controller", "type": "info", "f": "run", "value": RUN}) + "\n"
     )
     ended = subprocess.run(
-        [sys.executable, "-c", RUNNER, str(tmp_path), str(tmp_path / "orders")],
+        [sys.executable, "-c", RUNNER, str(tmp_path), str(tmp_path / "requests")],
         capture_output=True, text=True, timeout=60, check=True,
     )  # fmt: skip
     assert [line.split("s  ")[1] for line in ended.stderr.splitlines()] == ["one", "two", "the run has ended"]
@@ -276,22 +276,22 @@ def test_a_frame_fits_any_terminal(tmp_path: Path, columns: int, rows: int) -> N
     history.write_text(
         json.dumps({"index": 0, "time": 0, "process": "controller", "type": "info", "f": "run", "value": run}) + "\n"
     )
-    follower = HistoryWatcher(history)
-    follower.read()
-    assert len(frame(follower, columns, rows)) <= max(1, rows - 1)
+    watcher = HistoryWatcher(history)
+    watcher.read()
+    assert len(frame(watcher, columns, rows)) <= max(1, rows - 1)
 
 
 def test_where_servers_are_of_several_systems_the_view_says_which(tmp_path: Path) -> None:
     ensemble = {"n1": {"sid": 1, "system": "ZooKeeper 3.8.0"}, "n2": {"sid": 2, "system": "Onethrone"}}
     op = {"index": 0, "time": 0, "process": "controller", "type": "info", "f": "run"}
     (tmp_path / "history.jsonl").write_text(json.dumps(op | {"value": RUN | {"ensemble": ensemble}}) + "\n")
-    follower = HistoryWatcher(tmp_path / "history.jsonl")
-    follower.read()
+    watcher = HistoryWatcher(tmp_path / "history.jsonl")
+    watcher.read()
 
     def lines(columns: int) -> list[str]:
-        return ["".join(text for text, _ in line) for line in frame(follower, columns, 20)]
+        return ["".join(text for text, _ in line) for line in frame(watcher, columns, 20)]
 
-    assert [line.split("not")[0].rstrip() for line in lines(80) if "not heard yet" in line] == [
+    assert [line.split("no report")[0].rstrip() for line in lines(80) if "no report yet" in line] == [
         "n1  ZooKeeper 3.8.0", "n2  Onethrone",
     ]  # fmt: skip
     assert "ZooKeeper" not in "".join(lines(79))

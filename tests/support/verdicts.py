@@ -1,0 +1,15 @@
+"""Verdicts that are made up, to show reports with exactly the violations that a test needs."""
+
+from __future__ import annotations
+
+from onethrone.checker.results import Result, Violation
+from onethrone.checker.verdict import Verdict
+
+
+def verdict_with(*violations: Violation, summary: str = "") -> Verdict:
+    """A verdict with these violations; a valid one if there are none."""
+    results = [
+        Result(promise, False, [violation for violation in violations if violation.promise == promise])
+        for promise in dict.fromkeys(violation.promise for violation in violations)
+    ]
+    return Verdict(not violations, summary or ("Invalid." if violations else "Valid."), [], results, [], {}, {})
