@@ -124,7 +124,7 @@ def _campaign_page(folder: Path, out: Path | None, group: str | None, as_json: b
 
 def _markdown(path: Path, out: Path | None, as_json: bool) -> None:
     """Print the Markdown, or write it to `out`.  Raises HistoryError, UsageError, OSError."""
-    from onethrone.harness.campaign.markdown import of_night
+    from onethrone.harness.campaign.markdown import of_campaign
 
     text = of_campaign(path) if folders.is_campaign(path) else run_markdown(path, check(path))
     if out is not None:

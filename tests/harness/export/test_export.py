@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 from onethrone.checker.history import Op, read
 from onethrone.harness import UsageError
 from onethrone.harness.cli.report import report
+from onethrone.harness.common.timeline import PHASE_NAMES
 from onethrone.harness.export.edn import edn, value
 from onethrone.harness.export.perfetto import perfetto
 from onethrone.harness.replay.messages import Exchange, exchange
@@ -242,7 +243,8 @@ def test_a_trace_shows_every_state_fault_operation_and_message_and_keeps_the_rul
     assert begun == Counter(op.f for op in asked)
     invoked = sum(op.type == "invoke" for op in ops if isinstance(op.process, int))
     assert sum(map(len, tracks["clients"].values())) == invoked
-    assert [name for _, _, name, _ in tracks["run"]["phases"]] == [op.value["phase"] for op in ops if op.f == "phase"]
+    phases = [op.value["phase"] for op in ops if op.f == "phase"]
+    assert [name for _, _, name, _ in tracks["run"]["phases"]] == [PHASE_NAMES.get(phase, phase) for phase in phases]
     broken = [e for e in events if e["ph"] == "i"]
     assert {e["name"] for e in broken} >= {"evidence"}
     assert all(e["args"]["ops"] for e in broken)
