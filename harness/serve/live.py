@@ -35,8 +35,8 @@ class LiveRun:
         end = time.monotonic() + READ_S
         while self.follower.read(CHUNK_BYTES) and time.monotonic() < end:
             pass
-        if self.follower.scene.duration_s is None:
-            self.follower.scene.duration_s = self._read_duration()
+        if self.follower.status.duration_s is None:
+            self.follower.status.duration_s = self._read_duration()
 
     def _read_duration(self) -> float:
         try:

@@ -174,7 +174,7 @@ class _Band(NamedTuple):
 def live(path: str, row: CatalogRow | None, watched: LiveRun, others: list[CatalogRow], *, part: bool) -> bytes:
     """A run as its history shows it now, with links to others that go on.  `watched` has to be locked."""
     follower = watched.follower
-    scene, now = follower.scene, follower.now
+    scene, now = follower.status, follower.now
     shown = follower.offset + follower.behind
     window = next((window for window in WINDOWS_NS if now < window), WINDOW_NS)
     return _render(
@@ -182,10 +182,10 @@ def live(path: str, row: CatalogRow | None, watched: LiveRun, others: list[Catal
         path=path,
         row=row,
         scene=scene,
-        so_far=follower.so_far,
+        so_far=follower.checker,
         now=now,
         phase=PHASES.get(scene.phase, scene.phase),
-        left_s=scene.left_s(now),
+        left_s=scene.remaining_s(now),
         silent_s=(now - scene.now) / 1e9,
         read_share=follower.offset / shown if shown and follower.behind else None,
         unreadable=follower.unreadable,
@@ -205,9 +205,9 @@ def waiting(*, part: bool) -> bytes:
 
 def _strip(scene: RunStatus, host: str, now: int, window: int) -> list[_Band]:
     return [
-        _Band(*_place(begins, ends, now, window), *_css(stretch.kind, stretch.epoch))
-        for begins, ends, stretch in scene.stretches(host, now - window, now)
-        if stretch.kind
+        _Band(*_place(begins, ends, now, window), *_css(kind, epoch))
+        for begins, ends, kind, epoch in scene.intervals(host, now - window, now)
+        if kind
     ]
 
 
