@@ -1,194 +1,320 @@
-"""The inner loop of a simulation, compiled to C: the same modules, the same histories, in about half of the time.
+"""The simulator's inner loop and the checkers, compiled to C by mypyc: the same histories in less time.
 
-The model.  mypyc makes of typed modules extension modules that do what the sources do.  `make compiled` puts them
-below `build/compiled`, each in its package's folder, beside a stamp of the sources that they were made of.  Only the
-processes of a pool take them (`harness.simulator.worker`), where most seeds are run, and `onethrone check`.  The rules:
+`onethrone compile` compiles the sources as they are, into a folder in the user's cache.  Worker processes
+(`harness.simulator.worker`), a campaign's batches and `onethrone check` import the modules from there.  The rules:
 
-1.  Never stale: where a source, the Python or the machine is not what the stamp says, the sources are run.
-2.  All or none: the modules know each other's classes, so a process that has imported one source stays with them.
-3.  A compiled class has one base.  `Server` has two, leader and learner, both on `Transactions`: the compiled leader
-    stands on the compiled learner (`ONE_BASE`), which is the line in which Python looks up a method of `Server` too.
-4.  What is kept, replayed, deployed or debugged is always the sources' doing.  A failing seed is run again by them,
-    so each failure that is told was seen by both.
+1.  A build is never stale.  Its folder is named by a digest of all our sources, the Python and the platform.  Without
+    a build of that name, the sources run.
+2.  A process uses all compiled modules or none, because they rely on the layout of each other's classes.
+3.  Only the sources save, replay or explore a run.  A failing seed runs again on the sources, so both have seen every
+    failure that is reported.
+4.  Builds take turns under a lock.  Each is assembled in a temporary folder and then renamed, so a killed build leaves
+    nothing that a process would load.
+5.  The cache holds the `MAX_BUILDS` builds that were used last, and any other that a process is still using.
 
-`ONETHRONE_COMPILED=no` leaves them out; `python -m onethrone.harness.simulator.compiled` builds them.
+`ONETHRONE_COMPILED=no` turns the compiled modules off.
 """
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import gc
 import hashlib
 import os
+import platform
+import shlex
 import shutil
+import subprocess
 import sys
 import sysconfig
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
 from importlib.abc import MetaPathFinder
-from importlib.machinery import ModuleSpec, PathFinder
-from pathlib import Path
+from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec, PathFinder
+from importlib.util import find_spec
+from pathlib import Path, PurePosixPath
 
-from onethrone.harness.simulator import hints
+import platformdirs
 
-_ROOT = Path(__file__).parents[2]
+from onethrone.harness import HarnessError, UsageError
 
-MODULES = (
-    "onethrone.node.config",
-    *(
-        f"onethrone.node.protocol.{name}"
-        for name in ("broadcast", "connections", "core", "database", "election", "events")
-    ),
-    *(
-        f"onethrone.node.protocol.{name}"
-        for name in ("following", "leadership", "leading", "messages", "quorums", "server")
-    ),
-    *(f"onethrone.node.protocol.{name}" for name in ("transactions", "votes")),
-    *(f"onethrone.node.wire.{name}" for name in ("jute", "packets")),
-    *(f"onethrone.node.agent.{name}" for name in ("four_letter_words", "links", "storage", "traffic")),
-    *(f"onethrone.checker.{name}" for name in ("cluster_state", "dispatch", "effects", "parsing", "quorums")),
-    *(
-        f"onethrone.checker.{name}"
-        for name in ("fault_state", "history.ordering", "intervals", "majority", "tcp_backoff")
-    ),
-    *(f"onethrone.checker.{name}" for name in ("excuses", "time_account")),
-    *(
-        f"onethrone.checker.promises.{name}"
-        for name in ("convergence", "durability", "epochs", "evidence", "leadership")
-    ),
-    *(
-        f"onethrone.checker.promises.{name}"
-        for name in ("leader_history", "partial_connectivity", "stepping_down", "stored", "unique_leader", "votes")
-    ),
-    "onethrone.nemesis.scheduler",
-    "onethrone.harness.results.monitor",
-    *(
-        f"onethrone.harness.simulator.{name}"
-        for name in ("event_queue", "fault_models", "clients", "clock", "topology", "nemesis")
-    ),
-    *(f"onethrone.harness.simulator.{name}" for name in ("network", "recorder", "run", "world")),
-    *(f"onethrone.node.bugs.{file.stem}" for file in sorted(_ROOT.glob("node/bugs/[!_]*.py"))),
+INCLUDED = (
+    "node/config.py",
+    "node/protocol/*.py",
+    "node/wire/*.py",
+    "node/bugs/*.py",  # a subclass of a compiled class has to be compiled too
+    "node/agent/storage.py",
+    "checker/cluster_state.py",
+    "checker/parsing.py",
+    "checker/effects.py",
+    "checker/quorums.py",
+    "checker/dispatch.py",
+    "checker/fault_state.py",
+    "checker/majority.py",
+    "checker/history/ordering.py",
+    "checker/servers.py",
+    "checker/tcp_backoff.py",
+    "checker/intervals.py",
+    "checker/time_account.py",
+    "checker/excuses.py",
+    "checker/promises/*.py",
+    "nemesis/scheduler.py",
+    "harness/results/monitor.py",
+    "harness/simulator/event_queue.py",
+    "harness/simulator/fault_models.py",
+    "harness/simulator/clients.py",
+    "harness/simulator/clock.py",
+    "harness/simulator/topology.py",
+    "harness/simulator/nemesis.py",
+    "harness/simulator/network.py",
+    "harness/simulator/recorder.py",
+    "harness/simulator/run.py",
+    "harness/simulator/world.py",
+)
+"""The modules that a simulated run spends its time in.  None may define a msgspec Struct or have interpreted
+subclasses."""
+
+EXCLUDED = (
+    "__init__.py",
+    "node/protocol/describe.py",
+    "node/protocol/states.py",
+    "node/wire/frames.py",
 )
 
-ONE_BASE = {
-    "onethrone.node.protocol.leader": (
-        "from onethrone.node.protocol.transactions import Transactions\n",
-        "from onethrone.node.protocol.learner import Learner as Transactions\n",
-    ),
-    "onethrone.node.protocol.server": ("class Server(Leader, Learner):\n", "class Server(Leader):\n"),
-}
-"""What is written otherwise in a source before it is compiled, and how."""
-
-GARBAGE_MAX = 50_000
-"""Maximum number of new objects before the first garbage is collected.  Python's own 700 costs 2.4 % of a seed."""
-
 SWITCH = "ONETHRONE_COMPILED"
-_BUILT = _ROOT / "build" / "compiled"
-_SLOTS = Path(__file__).with_name("slots.h")
+MAX_BUILDS = 4
+
+GC_THRESHOLD = 50_000
+"""Number of new objects that starts a garbage collection.  Python's default of 700 costs 2.4 % of a seed's time."""
+
+_PACKAGE = Path(__file__).parents[2]
+_SUBPACKAGES = ("checker", "harness", "nemesis", "node")
+
+Sources = Mapping[PurePosixPath, bytes]
+"""The content of each source file, by its path below the package `onethrone`."""
+
+
+# ---- using a build ---------------------------------------------------------------------------------------------------
 
 
 def use() -> bool:
-    """From now on this process imports the compiled modules; False where it goes on with the sources."""
-    if os.environ.get(SWITCH) == "no" or any(name in sys.modules for name in MODULES):
+    """Make this process import the compiled modules.  Returns False if it has to stay with the sources."""
+    if is_switched_off() or not _cache().is_dir():
         return False
-    if not _is_fresh():
+    sources = read_sources()
+    names, folder = frozenset(module_names(sources)), _folder(sources)
+    if not names.isdisjoint(sys.modules):
         return False
-    sys.path.append(str(_BUILT))  # what they share lies at its top
-    sys.meta_path.insert(0, _Finder())
+    try:
+        # The descriptor stays open until the process exits: modules are loaded lazily, and the lock prevents eviction.
+        fcntl.flock(os.open(folder, os.O_RDONLY), fcntl.LOCK_SH)
+    except OSError:
+        return False
+    if not _is_complete(folder, sources):
+        return False
+    with contextlib.suppress(OSError):  # the cache may be read-only
+        os.utime(folder)
+    sys.meta_path.insert(0, _Finder(folder, names))
     return True
 
 
+def in_use() -> bool:
+    """Whether this process imports the compiled modules."""
+    return any(isinstance(finder, _Finder) for finder in sys.meta_path)
+
+
+def is_switched_off() -> bool:
+    return os.environ.get(SWITCH) == "no"
+
+
+def is_built() -> bool:
+    """Whether the cache holds a build of the current sources."""
+    sources = read_sources()
+    return _is_complete(_folder(sources), sources)
+
+
+def is_missing() -> bool:
+    """Whether `onethrone compile` would speed up the workers of this machine."""
+    return not is_switched_off() and not is_built()
+
+
+class _Finder(MetaPathFinder):
+    """Finds the compiled modules before Python finds their sources."""
+
+    def __init__(self, folder: Path, names: frozenset[str]) -> None:
+        self._folder = folder
+        self._names = names | {_LIBRARY}
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if name not in self._names:
+            return None
+        return PathFinder.find_spec(name, [str(self._folder.joinpath(*name.split(".")[:-1]))])
+
+
+# ---- the cache -------------------------------------------------------------------------------------------------------
+
+_GROUP = "onethrone"
+_LIBRARY = f"{_GROUP}__mypyc"
+"""mypyc puts all the code into one shared library.  The file of each module only imports it."""
+
+
+def read_sources() -> Sources:
+    files = [*_PACKAGE.glob("*.py"), *(file for name in _SUBPACKAGES for file in (_PACKAGE / name).rglob("*.py"))]
+    return {PurePosixPath(file.relative_to(_PACKAGE)): file.read_bytes() for file in sorted(files) if file.is_file()}
+
+
+def module_names(sources: Sources) -> list[str]:
+    """The full names of the modules that are compiled."""
+    return [
+        ".".join(("onethrone", *path.with_suffix("").parts))
+        for path in sources
+        if any(map(path.match, INCLUDED)) and not any(map(path.match, EXCLUDED))
+    ]
+
+
+def _cache() -> Path:
+    return platformdirs.user_cache_path("onethrone") / "compiled"
+
+
+def _folder(sources: Sources) -> Path:
+    """Every source counts: compiled code holds the types and constants of the modules that it imports."""
+    digest = hashlib.sha256(f"{sys.version} {EXTENSION_SUFFIXES[0]} {platform.libc_ver()}".encode())
+    for path, content in sources.items():
+        digest.update(f"{path} {len(content)}\n".encode())
+        digest.update(content)
+    return _cache() / digest.hexdigest()[:24]
+
+
+def _is_complete(folder: Path, sources: Sources) -> bool:
+    """A program that cleans caches may have deleted some of the files."""
+    files = (name.replace(".", "/") + EXTENSION_SUFFIXES[0] for name in (_LIBRARY, *module_names(sources)))
+    return all(os.path.isfile(folder / file) for file in files)
+
+
+@contextlib.contextmanager
+def _locked(folder: Path, *, wait: bool) -> Iterator[None]:
+    """Hold an exclusive lock on the folder.  Without `wait`, raises BlockingIOError if a process holds any."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX if wait else fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _evict() -> None:
+    """Remove what killed builds have left, and the least recently used builds that no process holds."""
+    for leftover in _cache().glob("tmp*"):
+        shutil.rmtree(leftover, ignore_errors=True)
+    folders = sorted(filter(Path.is_dir, _cache().iterdir()), key=lambda folder: folder.stat().st_mtime, reverse=True)
+    for folder in folders[MAX_BUILDS:]:
+        with contextlib.suppress(BlockingIOError), _locked(folder, wait=False):
+            shutil.rmtree(folder, ignore_errors=True)
+
+
+# ---- building --------------------------------------------------------------------------------------------------------
+
+
+def build(on_start: Callable[[], None] = lambda: None) -> Path:
+    """Compile the current sources, unless the cache has their build already.
+
+    Args:
+        on_start: Called before the slow part, if there is one.
+
+    Returns:
+        The folder of the build.
+
+    Raises:
+        UsageError: mypy, a C compiler or Python's headers are missing, or the cache cannot be written.
+        HarnessError: The compiler failed.
+    """
+    sources = read_sources()
+    folder = _folder(sources)
+    if _is_complete(folder, sources):
+        return folder
+    _check_tools()
+    on_start()
+    try:
+        _cache().mkdir(parents=True, exist_ok=True)
+        with _locked(_cache(), wait=True):
+            if not _is_complete(folder, sources):  # another process may have built it while we waited
+                _evict()
+                _build_into(folder, sources)
+                _evict()
+    except OSError as error:
+        remedy = "Make room there, or set XDG_CACHE_HOME to a folder that you can write."
+        raise UsageError(f"cannot write the build: {error.strerror}", where=str(_cache()), remedy=remedy) from None
+    return folder
+
+
+def _check_tools() -> None:
+    if not (find_spec("mypyc") and find_spec("setuptools")):
+        remedy = "Install them beside Onethrone: `pipx inject onethrone mypy setuptools`, or with `pip install`."
+        raise UsageError("compiling needs mypy and setuptools", remedy=remedy)
+    compiler = shlex.split(os.environ.get("CC", "").strip() or sysconfig.get_config_var("CC") or "cc")
+    if not shutil.which(compiler[0]):
+        remedy = "Install one (on Debian or Ubuntu: `apt install gcc libc6-dev`), or name yours in CC."
+        raise UsageError(f"compiling needs a C compiler, and {compiler[0]} was not found", remedy=remedy)
+    probe = [*compiler, "-E", "-I", sysconfig.get_path("include"), "-"]
+    if subprocess.run(probe, input=b"#include <Python.h>\n", capture_output=True, check=False).returncode:
+        remedy = "Install the headers of Python and of the C library (on Debian or Ubuntu: `apt install python3-dev`)."
+        raise UsageError(f"compiling needs Python's headers, and {compiler[0]} cannot read Python.h", remedy=remedy)
+
+
+def _build_into(folder: Path, sources: Sources) -> None:
+    """Compile a copy: the originals may be read-only, or change while the compiler runs."""
+    with tempfile.TemporaryDirectory(dir=_cache()) as temporary:
+        workspace = Path(temporary)
+        for path, content in sources.items():
+            copy = workspace / "onethrone" / path
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_bytes(content)
+        command = [sys.executable, "-m", __name__, *(name.replace(".", "/") + ".py" for name in module_names(sources))]
+        result = subprocess.run(
+            command, cwd=workspace, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace", check=False
+        )
+        if result.returncode:
+            lines = [line for line in result.stdout.splitlines() if ": warning: " not in line]
+            remedy = "Everything works without this step, only slower.  A newer mypy may help."
+            raise HarnessError("\n".join(["the compiler failed:", *lines[-20:]]), remedy=remedy)
+        shutil.rmtree(folder, ignore_errors=True)  # an incomplete one
+        (workspace / "lib").rename(folder)
+        os.utime(folder)
+
+
+def _run_mypyc(files: list[str]) -> None:
+    """Compile the files into `lib`, below the working directory.  mypyc needs a process of its own."""
+    from mypyc.build import mypycify
+    from setuptools import setup  # type: ignore[import-untyped]
+
+    # Neither the user's configuration of mypy nor stubs that are not installed may fail the build.
+    options = ["--config-file=", "--follow-imports=silent", "--ignore-missing-imports", "--cache-dir=/dev/null"]
+    extensions = mypycify([*options, *files], opt_level="2", debug_level="0", group_name=_GROUP)
+    for extension in extensions:  # calls within the library then bypass the dynamic linker
+        extension.extra_compile_args = [*extension.extra_compile_args, "-fvisibility=hidden"]
+    arguments = ["--quiet", "build_ext", "--build-lib=lib", f"--parallel={os.cpu_count() or 1}"]
+    setup(name=_GROUP, packages=[], ext_modules=extensions, script_args=arguments)
+
+
+# ---- garbage collection ----------------------------------------------------------------------------------------------
+
+
 def collect_seldom() -> None:
-    """For a process that only computes: what is loaded by now is never garbage, and the rest may wait."""
+    """Tune the garbage collector for a process that only computes.  What it has loaded by now is never garbage."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(GARBAGE_MAX, 20, 100)
+    gc.set_threshold(GC_THRESHOLD, 20, 100)
 
 
 def collect_young() -> None:
-    """Frees what a run has left while it is still in the processor's cache.  Ten runs later it took a fifth of a seed.
+    """Free a run's garbage while it is still in the CPU's cache.  Ten runs later, that took a fifth of a seed's time.
 
-    Python may never get to collect by itself then, so the older generations are collected here when they are due.
+    Python may then never start a collection by itself, so this also collects the older generations when they are due.
     """
     counts, thresholds = gc.get_count(), gc.get_threshold()
     gc.collect(max((older for older in (1, 2) if counts[older] > thresholds[older]), default=0))
 
 
-class _Finder(MetaPathFinder):
-    """Asked first for every module: a package may import its own as soon as it is imported."""
-
-    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        if name not in MODULES:
-            return None
-        return PathFinder.find_spec(name, [str(_BUILT.joinpath(*name.split(".")[:-1]))])
-
-
-def in_use() -> bool:
-    """Whether this process runs compiled modules."""
-    world = sys.modules.get("onethrone.harness.simulator.world")
-    return world is not None and str(world.__file__).startswith(str(_BUILT))
-
-
-def _is_fresh() -> bool:
-    try:
-        return (_BUILT / "stamp").read_text() == _stamp()
-    except OSError:
-        return False
-
-
-def _source(module: str) -> Path:
-    return _ROOT.joinpath(*module.split(".")).with_suffix(".py")
-
-
-def _stamp() -> str:
-    made_of = hashlib.sha256(f"{sys.version} {sysconfig.get_platform()}".encode())
-    for source in (*map(_source, MODULES), Path(__file__), Path(hints.__file__), _SLOTS):
-        made_of.update(source.read_bytes())
-    return made_of.hexdigest()
-
-
-def _copied(to: Path) -> Path:
-    """The packages' sources, copied there, with one base for each class, and with hints."""
-    for package in sorted({name.partition(".")[0] for name in MODULES} | {"nemesis"}):
-        shutil.copytree(_ROOT / package, to / package, ignore=shutil.ignore_patterns("__pycache__"))
-    for module, (here, there) in ONE_BASE.items():
-        source = to / _source(module).relative_to(_ROOT)
-        text = source.read_text()
-        if text.count(here) != 1:
-            raise SystemExit(f"compiled: {module} does not say {here!r} once; change ONE_BASE with it")
-        source.write_text(text.replace(here, there))
-    for module in MODULES:
-        source = to / _source(module).relative_to(_ROOT)
-        source.write_text(hints.with_hints(source.read_text()))
-    return to
-
-
-def build() -> None:
-    """Builds them, all or none, unless they are there; needs mypy, a C compiler and Python's headers."""
-    if _is_fresh():
-        return
-    from mypyc.build import mypycify
-    from setuptools import Distribution  # type: ignore[import-untyped]
-
-    stamp = _stamp()
-    making = _BUILT.with_name("compiled.new")
-    shutil.rmtree(making, ignore_errors=True)
-    making.mkdir(parents=True)
-    os.chdir(_copied(making / "sources"))
-    sources = [str(_source(module).relative_to(_ROOT)) for module in MODULES]
-    extensions = mypycify(sources, opt_level="3", debug_level="0", multi_file=True, target_dir=str(making / "c"))
-    for extension in extensions:  # calls go straight to their functions, and not by the linker's table
-        extension.extra_compile_args = [*extension.extra_compile_args, "-fno-semantic-interposition", "-fno-plt"]
-        extension.extra_compile_args += ["-include", str(_SLOTS)]
-        extension.extra_link_args = ["-Wl,-Bsymbolic"]
-    command = Distribution({"ext_modules": extensions}).get_command_obj("build_ext")
-    command.build_lib, command.build_temp, command.parallel = str(making), str(making / "o"), os.cpu_count()
-    command.ensure_finalized()
-    command.run()
-    os.chdir(_ROOT)
-    for intermediate in ("c", "o", "sources"):
-        shutil.rmtree(making / intermediate, ignore_errors=True)
-    (making / "stamp").write_text(stamp)
-    shutil.rmtree(_BUILT, ignore_errors=True)
-    making.rename(_BUILT)
-
-
 if __name__ == "__main__":
-    build()
+    _run_mypyc(sys.argv[1:])

@@ -14,12 +14,10 @@ from __future__ import annotations
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.node.agent.storage import (
     LOG,
-    UNSYNCED_DIRECTORY,
-    UNSYNCED_EPOCHS,
-    UNSYNCED_LOG,
     Disk,
     StorageEffect,
 )
+from onethrone.node.protocol.core import UNSYNCED_DIRECTORY, UNSYNCED_EPOCHS, UNSYNCED_LOG
 from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch
 
 WRITEBACK_S = 30

@@ -34,11 +34,13 @@ import zlib
 from dataclasses import asdict
 from typing import Any, Callable, Dict, Iterable, Iterator, List, NamedTuple, Optional, Tuple, Union
 
+from onethrone.node import bugs
 from onethrone.node.agent.clock import host_monotonic_ns
 from onethrone.node.agent.storage import STORAGE_EFFECTS, Disk, StorageError
 from onethrone.node.config import Config, Member
 from onethrone.node.protocol import events
 from onethrone.node.protocol.events import Durable, Effect, Event, Send, StoreSnapshot
+from onethrone.node.protocol.server import Server
 from onethrone.node.wire import messages
 from onethrone.node.wire.messages import SnapshotStream
 
@@ -240,9 +242,6 @@ def replay(
     `entry.effects`.  `JournalError` where a start found on its disk what does not follow from the entries before it:
     the journal was lost with its host, or another hand changed the disk.
     """
-    from onethrone.node import bugs  # they import the core, and only a replay needs them
-    from onethrone.node.protocol.server import Server
-
     disk: Optional[Disk] = None
     pending: List[Effect] = []  # storage effects, in order, of which a crash may have cut off the last
     server: Any = None

@@ -52,6 +52,7 @@ import zlib
 from typing import Callable, Dict, List, NamedTuple, Optional, Tuple, Union
 
 from onethrone.node.properties import INT, number, quoted
+from onethrone.node.protocol.core import UNSYNCED_DIRECTORY, UNSYNCED_EPOCHS, UNSYNCED_LOG
 from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
 from onethrone.node.wire.jute import WireError
 from onethrone.node.wire.messages import Txn
@@ -60,10 +61,6 @@ from onethrone.node.wire.packets import decode_txn, encode_txn
 ACCEPTED, CURRENT, LOG = "acceptedEpoch", "currentEpoch", "txnlog"
 StorageEffect = Union[StoreEpoch, AppendTxns, TruncateLog, StoreSnapshot]
 STORAGE_EFFECTS = (StoreEpoch, AppendTxns, TruncateLog, StoreSnapshot)
-
-UNSYNCED_EPOCHS, UNSYNCED_LOG, UNSYNCED_DIRECTORY = "epochs", "log", "directory"
-"""What a planted bug may leave to the kernel, which writes it within half a minute (`Core.unsynced`): the epoch files;
-what is appended to the log; the names of files that replace others."""
 
 _MAGIC, _MAGIC_1 = b"onethrone txnlog 2\n", b"onethrone txnlog 1\n"
 _HEADER = struct.Struct(">III")

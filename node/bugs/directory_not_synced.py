@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.node.agent.storage import UNSYNCED_DIRECTORY
+from onethrone.node.protocol.core import UNSYNCED_DIRECTORY
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("etcd-io/etcd#6368", "ClickHouse/ClickHouse#111339")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.node.agent.storage import UNSYNCED_EPOCHS
+from onethrone.node.protocol.core import UNSYNCED_EPOCHS
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("deven96/ahnlich#387", "robustmq/robustmq#2039")

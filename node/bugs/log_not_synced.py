@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.node.agent.storage import UNSYNCED_LOG
+from onethrone.node.protocol.core import UNSYNCED_LOG
 from onethrone.node.protocol.server import Server
 
 ORIGIN = ("nats-io/nats-server#7564", "nats-io/nats-server#7567")

@@ -14,7 +14,7 @@ The state of a server is what `vars(server)` holds: plain data, to be copied, co
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Collection, Dict, List, Optional, Tuple
+from typing import Any, ClassVar, Collection, Dict, Final, List, Optional, Tuple
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.database import Database
@@ -23,16 +23,23 @@ from onethrone.node.protocol.quorums import Verifier, verifier
 from onethrone.node.protocol.votes import Vote
 from onethrone.node.wire.messages import LOOKING, STATE_NAMES
 
-MS = 1_000_000
+MS: Final = 1_000_000
 """Nanoseconds in a millisecond."""
 
-INT64_MIN = -(1 << 63)
+INT64_MIN: Final = -(1 << 63)
 
-MAX_EPOCH = (1 << 31) - 2
+MAX_EPOCH: Final = (1 << 31) - 2
 """The last epoch: ACKEPOCH carries epochs in 32 bits with a sign, and a zxid's upper half is no more."""
 
-DISCOVERY, SYNCHRONIZATION, BROADCAST = "discovery", "synchronization", "broadcast"
-ELECTION_PHASE = "election"
+DISCOVERY: Final = "discovery"
+SYNCHRONIZATION: Final = "synchronization"
+BROADCAST: Final = "broadcast"
+ELECTION_PHASE: Final = "election"
+
+# What a planted bug may fail to sync (`Core.unsynced`).  The kernel writes it within half a minute.
+UNSYNCED_EPOCHS: Final = "epochs"  # the epoch files
+UNSYNCED_LOG: Final = "log"  # appends to the transaction log
+UNSYNCED_DIRECTORY: Final = "directory"  # the names of files that replace others
 
 
 def epoch_of(zxid: int) -> int:

@@ -22,7 +22,7 @@ Example: 1, 2, 3 start on empty disks.  1 hears 3's vote (0, 0, 3), better than 
 
 from __future__ import annotations
 
-from typing import Any, Dict, List, Optional
+from typing import Any, Dict, Final, List, Optional
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.connections import ConnectionLayer
@@ -31,12 +31,12 @@ from onethrone.node.protocol.events import Durable
 from onethrone.node.protocol.votes import Ballot, Vote, ballot_of, beats, same_vote, votes_evidence
 from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING, Notification
 
-FINALIZE_WAIT_MS = 200
-NON_VOTER_INTERVAL_MS = 400
+FINALIZE_WAIT_MS: Final = 200
+NON_VOTER_INTERVAL_MS: Final = 400
 """Maximum time between two notifications of a server that is only told when it asks, such as an observer."""
-MAX_ROUND = 1 << 62
+MAX_ROUND: Final = 1 << 62
 """Votes of higher rounds are not heard, and there is none: who is led to this one stays in it, and elections go on."""
-NOTIFICATION_VERSION = 2
+NOTIFICATION_VERSION: Final = 2
 
 
 def config_text(config: Config) -> str:

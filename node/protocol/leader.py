@@ -23,7 +23,7 @@ Example, servers 1 and 3 of three, 3 elected, both at epoch 4:
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Dict, List, Optional, Set, Tuple
+from typing import Dict, Final, List, Optional, Set, Tuple
 
 from onethrone.node.config import Config
 from onethrone.node.protocol.core import (
@@ -37,7 +37,7 @@ from onethrone.node.protocol.core import (
     zxid_of,
 )
 from onethrone.node.protocol.events import ClientRequest, Durable, HangUp, Send
-from onethrone.node.protocol.transactions import TransactionLayer
+from onethrone.node.protocol.learner import LearnerLayer
 from onethrone.node.wire import packets
 from onethrone.node.wire.jute import WireError
 from onethrone.node.wire.messages import (
@@ -64,14 +64,19 @@ from onethrone.node.wire.messages import (
     Txn,
 )
 
-DISLOYAL_MS = 500
+DISLOYAL_MS: Final = 500
 """A voter that is still LOOKING after this time (or a tick, if that is longer) does not follow us any more."""
-MAX_LEARNERS = 256
+MAX_LEARNERS: Final = 256
 """Above this many learners, refuse servers that are not in the configuration."""
-MAX_EPOCH_JUMP = 1 << 16
+MAX_EPOCH_JUMP: Final = 1 << 16
+MAX_OUTSTANDING: Final = 10_000
+LAST_COUNTER: Final = 0xFFFFFFFF
 
 # What we wait for from a learner.
-ACKEPOCH_DUE, QUORUM_DUE, NEWLEADER_ACK_DUE, SYNCED = "ACKEPOCH", "quorum of ACKEPOCH", "ACK of NEWLEADER", "synced"
+ACKEPOCH_DUE: Final = "ACKEPOCH"
+QUORUM_DUE: Final = "quorum of ACKEPOCH"
+NEWLEADER_ACK_DUE: Final = "ACK of NEWLEADER"
+SYNCED: Final = "synced"
 
 
 @dataclass
@@ -131,22 +136,12 @@ class LeaderState:
     """Paths whose creation is outstanding."""
 
 
-class ProspectiveLeader(TransactionLayer):
+class LeaderLayer(LearnerLayer):
     def __init__(self, config: Config, durable: Durable) -> None:
         super().__init__(config, durable)
         self.leading: Optional[LeaderState] = None
         self.highest_accepted = 0
         """An epoch that a member had accepted when it could not follow us: the next one of ours is above it."""
-
-    # ---- what the layers above do --------------------------------------------------------------------------------
-
-    def synchronize(self, leading: LeaderState, conn: int, handler: LearnerHandler) -> None:
-        """Send what makes the learner's history ours."""
-        raise NotImplementedError
-
-    def begin_service(self, leading: LeaderState) -> None:
-        """A quorum holds our history."""
-        raise NotImplementedError
 
     # ---- learners ----------------------------------------------------------------------------------------------
 
@@ -351,40 +346,87 @@ class ProspectiveLeader(TransactionLayer):
             self.reached("disloyal-voters")
             self.stop_leading("Quit leading due to voter changed mind.", {"looking": sorted(leading.looking)})
 
-    # ---- the end ---------------------------------------------------------------------------------------------------
+    # ---- synchronisation (section 5.5) -----------------------------------------------------------------------------
 
-    def stop_leading(self, reason: str, evidence: Optional[Dict[str, List[int]]] = None) -> None:
-        """Close all learners' connections, so that they look for a leader at once, and do so ourselves."""
-        leading = self.leading
-        if leading is None or self.role != LEADING:
+    def synchronize(self, leading: LeaderState, conn: int, handler: LearnerHandler) -> None:
+        """Send what makes the learner's history ours, then NEWLEADER (syncFollower)."""
+        handler.last_received_at = self.now
+        # What it acknowledged before may be cut off now and logged again; until then it does not count.
+        for outstanding in leading.outstanding.values():
+            outstanding.acks.discard(handler.sid)
+        kind, zxid = self.choose_sync(leading, handler.zxid)
+        self.send(conn, kind, zxid)
+        if kind == SNAP:
+            self.out.append(Send(conn, SnapshotStream(zxid, packets.encode_snapshot(self.database.nodes))))
+        elif kind == DIFF:
+            zxid = handler.zxid
+        for txn in self.database.after(zxid):
+            if txn.zxid <= leading.committed:
+                self.send(conn, PROPOSAL, txn.zxid, packets.encode_txn(txn))
+                self.send(conn, COMMIT, txn.zxid)
+            elif handler.follower:
+                self.send_proposal(conn, handler, txn, packets.encode_txn(txn))
+        handler.forwarding = True
+        handler.waits_for = NEWLEADER_ACK_DUE
+        self.send(conn, NEWLEADER, zxid_of(leading.epoch, 0), self.config_text.encode())
+
+    def choose_sync(self, leading: LeaderState, theirs: int) -> Tuple[int, int]:
+        """DIFF, TRUNC or SNAP, and its zxid, for a learner whose last zxid is `theirs` (the table of section 5.5).
+
+        A snapshot holds what is committed.  Before service begins that is less than our history: the rest follows it.
+        """
+        history, last = self.database, leading.committed
+        processed = leading.last_proposed if not leading.outstanding and self.phase == BROADCAST else last
+        if theirs in (last, processed):
+            return DIFF, theirs
+        epoch_start = is_epoch_start(theirs)
+        if theirs > last:
+            return (SNAP, history.committed_zxid) if epoch_start else (TRUNC, last)
+        point = history.floor(theirs)
+        if point is None:
+            return SNAP, history.committed_zxid
+        if point == theirs or epoch_start:
+            return DIFF, last
+        if epoch_of(point) == epoch_of(theirs):
+            return TRUNC, point
+        return SNAP, history.committed_zxid
+
+    def on_newleader_ack(self, leading: LeaderState, conn: int, handler: LearnerHandler, packet: QuorumPacket) -> None:
+        if packet.type != ACK:
+            name = PACKET_NAMES.get(packet.type, packet.type)
+            self.close(leading, conn, "Next packet was supposed to be an ACK, but received packet: %s" % name)
             return
-        for conn in leading.handlers:
-            self.out.append(HangUp(conn))
-        leading.handlers = {}
-        self.leading = None
-        self.set_timer("leader", None)
-        self.look_for_leader(reason, evidence)
+        handler.waits_for = SYNCED
+        if packet.zxid != zxid_of(leading.epoch, 0):
+            self.log("ERROR", "NEWLEADER ACK from sid: %d is from a different epoch" % handler.sid)
+        elif handler.sid in self.voters:
+            leading.newleader_acks.add(handler.sid)
+        if self.phase == BROADCAST:
+            self.bring_up_to_date(conn, handler)
+        elif self.is_quorum(leading.newleader_acks):
+            self.begin_service(leading)
 
+    def begin_service(self, leading: LeaderState) -> None:
+        """A quorum holds our history: it is committed, all of it."""
+        self.phase = BROADCAST
+        self.update_election_vote(leading.epoch)
+        self.database.commit(leading.committed)
+        evidence = {"newleader_acks": sorted(leading.newleader_acks)}
+        self.report("a quorum is synchronised; serving in epoch %d" % leading.epoch, evidence)
+        for conn, handler in leading.handlers.items():
+            if handler.waits_for == SYNCED:
+                self.bring_up_to_date(conn, handler)
 
-# A leader's transactions, from a request to its commit (Leader.propose, tryToCommit; section 5.7).
-#
-# The model.  A leader in broadcast makes each request a transaction, with the next zxid of its epoch.
-#
-# 1.  It sends it to all followers (PROPOSAL) and logs it itself; each that has it on disk acknowledges it.
-# 2.  When a quorum has it, and everything before it is committed, it is committed: applied here, COMMIT to the followers,
-#     INFORM to the observers.
-# 3.  A request that cannot be done becomes a transaction too, an error, so that its answer finds its way in order.
-# 4.  A learner hears COMMIT and INFORM only after its UPTODATE: a 3.8 learner that gets one sooner, for what was
-#     proposed before NEWLEADER, dies of a null dereference (trap 8, ZOOKEEPER-4394).
-#
-# Example, two followers on connections 2 and 4: a create gives
-# `[Send(2, PROPOSAL), Send(4, PROPOSAL), AppendTxns(...)]`; the first ACK, `[Send(2, COMMIT), Send(4, COMMIT), Reply]`.
+    def bring_up_to_date(self, conn: int, handler: LearnerHandler) -> None:
+        self.send(conn, UPTODATE, -1)
+        handler.up_to_date = True
+        handler.last_received_at = self.now
+        # What it was sent before, it acknowledges from now on.
+        handler.unacked = dict.fromkeys(handler.unacked, self.now)
+        held, handler.held = handler.held, []
+        for packet in held:
+            self.out.append(Send(conn, packet))
 
-LAST_COUNTER = 0xFFFFFFFF
-MAX_OUTSTANDING = 10_000
-
-
-class Broadcast(ProspectiveLeader):
     # ---- broadcast (section 5.7) -----------------------------------------------------------------------------------
 
     def submit(self, leading: LeaderState, request: packets.Request, time_ms: int) -> bool:
@@ -514,105 +556,6 @@ class Broadcast(ProspectiveLeader):
         elif request.type == packets.SYNC_OP or not self.submit(leading, request, 0):
             self.close(leading, conn, "too many transactions are outstanding")
 
-
-# An established leader: it makes its learners' histories its own, serves, and knows when it must stop.
-#
-# The model (protocol sections 5.5 and 5.8; `leadership.py` is what comes before, `broadcast.py` what happens meanwhile):
-#
-# 1.  *Synchronisation.*  Each learner gets what its history lacks, loses what it has too much, and then gets NEWLEADER.
-# 2.  When a quorum has acknowledged NEWLEADER, our history is committed, all of it, and service begins.
-# 3.  Twice a tick we send a PING to each learner, and close those that have been silent for too long.
-# 4.  Once a tick we count the voters that we heard from lately.  Without a quorum we stop leading, and everybody looks
-#     for a leader: another one may have been elected already.
-#
-# Example, servers 1 and 3 of three, 3 established in epoch 5, and 1 with the same history:
-#
-#     (established)  ->  [Send(DIFF), Send(NEWLEADER(5))]
-#     ACK(5<<32)     ->  [Report(broadcast), Send(UPTODATE)]
-
-
-class LeaderLayer(Broadcast):
-    # ---- synchronisation (section 5.5) -----------------------------------------------------------------------------
-
-    def synchronize(self, leading: LeaderState, conn: int, handler: LearnerHandler) -> None:
-        """Send what makes the learner's history ours, then NEWLEADER (syncFollower)."""
-        handler.last_received_at = self.now
-        # What it acknowledged before may be cut off now and logged again; until then it does not count.
-        for outstanding in leading.outstanding.values():
-            outstanding.acks.discard(handler.sid)
-        kind, zxid = self.choose_sync(leading, handler.zxid)
-        self.send(conn, kind, zxid)
-        if kind == SNAP:
-            self.out.append(Send(conn, SnapshotStream(zxid, packets.encode_snapshot(self.database.nodes))))
-        elif kind == DIFF:
-            zxid = handler.zxid
-        for txn in self.database.after(zxid):
-            if txn.zxid <= leading.committed:
-                self.send(conn, PROPOSAL, txn.zxid, packets.encode_txn(txn))
-                self.send(conn, COMMIT, txn.zxid)
-            elif handler.follower:
-                self.send_proposal(conn, handler, txn, packets.encode_txn(txn))
-        handler.forwarding = True
-        handler.waits_for = NEWLEADER_ACK_DUE
-        self.send(conn, NEWLEADER, zxid_of(leading.epoch, 0), self.config_text.encode())
-
-    def choose_sync(self, leading: LeaderState, theirs: int) -> Tuple[int, int]:
-        """DIFF, TRUNC or SNAP, and its zxid, for a learner whose last zxid is `theirs` (the table of section 5.5).
-
-        A snapshot holds what is committed.  Before service begins that is less than our history: the rest follows it.
-        """
-        history, last = self.database, leading.committed
-        processed = leading.last_proposed if not leading.outstanding and self.phase == BROADCAST else last
-        if theirs in (last, processed):
-            return DIFF, theirs
-        epoch_start = is_epoch_start(theirs)
-        if theirs > last:
-            return (SNAP, history.committed_zxid) if epoch_start else (TRUNC, last)
-        point = history.floor(theirs)
-        if point is None:
-            return SNAP, history.committed_zxid
-        if point == theirs or epoch_start:
-            return DIFF, last
-        if epoch_of(point) == epoch_of(theirs):
-            return TRUNC, point
-        return SNAP, history.committed_zxid
-
-    def on_newleader_ack(self, leading: LeaderState, conn: int, handler: LearnerHandler, packet: QuorumPacket) -> None:
-        if packet.type != ACK:
-            name = PACKET_NAMES.get(packet.type, packet.type)
-            self.close(leading, conn, "Next packet was supposed to be an ACK, but received packet: %s" % name)
-            return
-        handler.waits_for = SYNCED
-        if packet.zxid != zxid_of(leading.epoch, 0):
-            self.log("ERROR", "NEWLEADER ACK from sid: %d is from a different epoch" % handler.sid)
-        elif handler.sid in self.voters:
-            leading.newleader_acks.add(handler.sid)
-        if self.phase == BROADCAST:
-            self.bring_up_to_date(conn, handler)
-        elif self.is_quorum(leading.newleader_acks):
-            self.begin_service(leading)
-
-    def begin_service(self, leading: LeaderState) -> None:
-        """A quorum holds our history: it is committed, all of it."""
-        self.phase = BROADCAST
-        self.update_election_vote(leading.epoch)
-        self.database.commit(leading.committed)
-        evidence = {"newleader_acks": sorted(leading.newleader_acks)}
-        self.report("a quorum is synchronised; serving in epoch %d" % leading.epoch, evidence)
-        for conn, handler in leading.handlers.items():
-            if handler.waits_for == SYNCED:
-                self.bring_up_to_date(conn, handler)
-
-    def bring_up_to_date(self, conn: int, handler: LearnerHandler) -> None:
-        self.send(conn, UPTODATE, -1)
-        handler.up_to_date = True
-        handler.last_received_at = self.now
-        # What it was sent before, it acknowledges from now on.
-        handler.unacked = dict.fromkeys(handler.unacked, self.now)
-        held, handler.held = handler.held, []
-        for packet in held:
-            self.out.append(Send(conn, packet))
-
     # ---- packets of learners ---------------------------------------------------------------------------------------
 
     def on_learner_packet(self, leading: LeaderState, conn: int, packet: QuorumPacket) -> None:
@@ -702,3 +645,17 @@ class LeaderLayer(Broadcast):
     def synced_servers(self, leading: LeaderState) -> Set[int]:
         """We, and voters that we heard from in time.  A connection that has not said whose it is never counts."""
         return {self.sid} | {h.sid for h in leading.handlers.values() if h.sid in self.voters}
+
+    # ---- the end ---------------------------------------------------------------------------------------------------
+
+    def stop_leading(self, reason: str, evidence: Optional[Dict[str, List[int]]] = None) -> None:
+        """Close all learners' connections, so that they look for a leader at once, and do so ourselves."""
+        leading = self.leading
+        if leading is None or self.role != LEADING:
+            return
+        for conn in leading.handlers:
+            self.out.append(HangUp(conn))
+        leading.handlers = {}
+        self.leading = None
+        self.set_timer("leader", None)
+        self.look_for_leader(reason, evidence)

@@ -9,7 +9,7 @@ Example, a server that is alone in its ensemble and needs nobody:
 
 from __future__ import annotations
 
-from typing import Dict, List, Optional, Tuple
+from typing import Dict, Final, List, Optional, Tuple
 
 from onethrone.node.protocol.core import BROADCAST, DISCOVERY, MS, zxid_of
 from onethrone.node.protocol.events import (
@@ -24,7 +24,6 @@ from onethrone.node.protocol.events import (
     TimerDue,
 )
 from onethrone.node.protocol.leader import SYNCED, LeaderLayer
-from onethrone.node.protocol.learner import LearnerLayer
 from onethrone.node.protocol.votes import Vote
 from onethrone.node.wire import packets
 from onethrone.node.wire.messages import (
@@ -40,11 +39,11 @@ from onethrone.node.wire.messages import (
     SnapshotStream,
 )
 
-HOLD_MS = 1000
+HOLD_MS: Final = 1000
 """Maximum time to hold a learner that came while we are LOOKING: as long as it would retry."""
 
 
-class Server(LeaderLayer, LearnerLayer):
+class Server(LeaderLayer):
     """A server, its state in plain attributes.
 
     Besides `start`, `step` and `state`, an agent may read: `role`, `phase`, `round`, `vote`, `serving`,

@@ -12,24 +12,41 @@ Example, the leader of epoch 6 asks for a promise:  `QuorumPacket(LEADERINFO, 6 
 
 from __future__ import annotations
 
-from typing import ClassVar, NamedTuple, Optional, Tuple, Union
+from typing import ClassVar, Final, NamedTuple, Optional, Tuple, Union
 
 Address = Tuple[str, int]
 """Host (name or literal, exactly as configured) and port."""
 
-ELECTION = "election"
-QUORUM = "quorum"
+ELECTION: Final = "election"
+QUORUM: Final = "quorum"
 
 # Server states as they travel in notifications (FastLeaderElection.buildMsg).
-LOOKING, FOLLOWING, LEADING, OBSERVING = 0, 1, 2, 3
-STATE_NAMES = ("LOOKING", "FOLLOWING", "LEADING", "OBSERVING")
+LOOKING: Final = 0
+FOLLOWING: Final = 1
+LEADING: Final = 2
+OBSERVING: Final = 3
+STATE_NAMES: Final = ("LOOKING", "FOLLOWING", "LEADING", "OBSERVING")
 
 # Types of QuorumPacket (org.apache.zookeeper.server.quorum.Leader).
-REQUEST, PROPOSAL, ACK, COMMIT, PING, REVALIDATE, SYNC, INFORM = 1, 2, 3, 4, 5, 6, 7, 8
-NEWLEADER, FOLLOWERINFO, UPTODATE, DIFF, TRUNC, SNAP = 10, 11, 12, 13, 14, 15
-OBSERVERINFO, LEADERINFO, ACKEPOCH = 16, 17, 18
+REQUEST: Final = 1
+PROPOSAL: Final = 2
+ACK: Final = 3
+COMMIT: Final = 4
+PING: Final = 5
+REVALIDATE: Final = 6
+SYNC: Final = 7
+INFORM: Final = 8
+NEWLEADER: Final = 10
+FOLLOWERINFO: Final = 11
+UPTODATE: Final = 12
+DIFF: Final = 13
+TRUNC: Final = 14
+SNAP: Final = 15
+OBSERVERINFO: Final = 16
+LEADERINFO: Final = 17
+ACKEPOCH: Final = 18
 
-PACKET_NAMES = {
+PACKET_NAMES: Final = {
     REQUEST: "REQUEST", PROPOSAL: "PROPOSAL", ACK: "ACK", COMMIT: "COMMIT", PING: "PING", REVALIDATE: "REVALIDATE",
     SYNC: "SYNC", INFORM: "INFORM", 9: "COMMITANDACTIVATE", NEWLEADER: "NEWLEADER", FOLLOWERINFO: "FOLLOWERINFO",
     UPTODATE: "UPTODATE", DIFF: "DIFF", TRUNC: "TRUNC", SNAP: "SNAP", OBSERVERINFO: "OBSERVERINFO",

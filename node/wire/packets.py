@@ -8,27 +8,44 @@ from __future__ import annotations
 
 import struct
 from functools import lru_cache
-from typing import Dict, List, NamedTuple, Optional, Tuple
+from typing import Dict, Final, List, NamedTuple, Optional, Tuple
 
 from onethrone.node.wire import jute
 from onethrone.node.wire.frames import SIGNATURE
 from onethrone.node.wire.jute import Reader, WireError
 from onethrone.node.wire.messages import Txn
 
-PROTOCOL_VERSION = 0x10000
+PROTOCOL_VERSION: Final = 0x10000
 
 # Operation codes (ZooDefs.OpCode) and error codes (KeeperException.Code).
-CREATE, DELETE, EXISTS, GET_DATA, SET_DATA, GET_CHILDREN, SYNC_OP, PING_OP = 1, 2, 3, 4, 5, 8, 9, 11
-GET_CHILDREN2, CREATE2, AUTH = 12, 15, 100
-ERROR, CREATE_SESSION, CLOSE_SESSION = -1, -10, -11
-OK, UNIMPLEMENTED, MARSHALLING_ERROR, BAD_ARGUMENTS = 0, -6, -5, -8
-NO_NODE, NODE_EXISTS, CONNECTION_LOSS = -101, -110, -4
+CREATE: Final = 1
+DELETE: Final = 2
+EXISTS: Final = 3
+GET_DATA: Final = 4
+SET_DATA: Final = 5
+GET_CHILDREN: Final = 8
+SYNC_OP: Final = 9
+PING_OP: Final = 11
+GET_CHILDREN2: Final = 12
+CREATE2: Final = 15
+AUTH: Final = 100
+ERROR: Final = -1
+CREATE_SESSION: Final = -10
+CLOSE_SESSION: Final = -11
+OK: Final = 0
+UNIMPLEMENTED: Final = -6
+MARSHALLING_ERROR: Final = -5
+BAD_ARGUMENTS: Final = -8
+NO_NODE: Final = -101
+NODE_EXISTS: Final = -110
+CONNECTION_LOSS: Final = -4
 
-RECORD_CACHED_MAX, TREE_CACHED_MAX = 256, 65_536
+RECORD_CACHED_MAX: Final = 256
+TREE_CACHED_MAX: Final = 65_536
 """All the servers of a simulated ensemble decode the same records and encode the same trees, so the last few are
 cached.  Only those up to this many bytes are: a cache of large ones held hundreds of megabytes on a host."""
 
-OPEN_ACL = ((31, "world", "anyone"),)
+OPEN_ACL: Final = ((31, "world", "anyone"),)
 """ZooDefs.Ids.OPEN_ACL_UNSAFE, the only ACL that a node of ours has."""
 
 
@@ -65,7 +82,7 @@ def decode_int32(data: Optional[bytes]) -> int:
     return Reader(data or b"", "int32 data").int32("value")
 
 
-_PING_SESSION = struct.Struct(">qi")
+_PING_SESSION: Final = struct.Struct(">qi")
 
 
 def encode_ping_sessions(sessions: Dict[int, int]) -> bytes:
@@ -84,7 +101,7 @@ def decode_ping_sessions(data: Optional[bytes]) -> Dict[int, int]:
 # ---- transactions and requests -----------------------------------------------------------------------------------
 
 
-_TXN_HEADER = struct.Struct(">qiqqi")
+_TXN_HEADER: Final = struct.Struct(">qiqqi")
 
 
 def encode_txn(txn: Txn) -> bytes:
@@ -234,7 +251,7 @@ def _parent(path: str) -> str:
     return path[: max(path.rfind("/"), 0)]
 
 
-_OPEN_ACL_AND_STAT = jute.int64(-1) + bytes(60)
+_OPEN_ACL_AND_STAT: Final = jute.int64(-1) + bytes(60)
 """ACL id -1 is the open one (ReferenceCountedACLCache); a StatPersisted of zeros."""
 
 

@@ -12,7 +12,7 @@ from onethrone.harness.shrink import case_file
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.page_cache import WRITEBACK_S, PageCache
 from onethrone.node import bugs
-from onethrone.node.agent.storage import UNSYNCED_DIRECTORY, UNSYNCED_EPOCHS, UNSYNCED_LOG
+from onethrone.node.protocol.core import UNSYNCED_DIRECTORY, UNSYNCED_EPOCHS, UNSYNCED_LOG
 from onethrone.node.protocol.events import AppendTxns, StoreEpoch, TruncateLog
 from tests.node.stored import txn
 from tests.support.paths import TESTS
