@@ -24,9 +24,7 @@ def main(arguments: Optional[List[str]] = None) -> int:
     parser = _Parser(prog="onethrone-node", description="An election server, wire-compatible with ZooKeeper 3.8.")
     commands = parser.add_subparsers(dest="command", required=True, parser_class=_Parser)
     command = commands.add_parser("serve", help="run one server of the ensemble until SIGTERM")
-    command.add_argument(
-        "--config", required=True, metavar="FILE", help="ZooKeeper's zoo.cfg; myid lies in its dataDir"
-    )
+    command.add_argument("--config", required=True, metavar="FILE", help="ZooKeeper's zoo.cfg; myid is in its dataDir")
     command.add_argument("--bug", default="", metavar="NAME", help="a planted bug: " + ", ".join(bugs.names()))
     command.add_argument("--events", metavar="FILE", help="append every state transition to this file, as JSON Lines")
     command.add_argument("--journal", metavar="FILE", help="append every input of the core to this file")
@@ -38,16 +36,16 @@ def main(arguments: Optional[List[str]] = None) -> int:
         server_class = bugs.load(options.bug) if options.bug else Server
         return serve(config, server_class, options.bug, (options.events, options.journal))
     except (ConfigError, StorageError) as error:
-        return _complain(EXIT_USAGE, str(error))
+        return _print_error(EXIT_USAGE, str(error))
     except OSError as error:
         if error.filename is None:  # a write to a file that could be opened
-            return _complain(EXIT_DISK, "a write failed: %s" % error)
+            return _print_error(EXIT_DISK, "a write failed: %s" % error)
         problem = "%s: %s; name a file that can be written" % (error.filename, error.strerror)
-        return _complain(EXIT_USAGE, problem)
+        return _print_error(EXIT_USAGE, problem)
 
 
-def _complain(code: int, text: str) -> int:
-    """Says why this process ends, if anybody can be told; the exit code.  A file may hold lines of megabytes."""
+def _print_error(code: int, text: str) -> int:
+    """Print the error, shortened (it may quote a line of megabytes), and return the exit code."""
     if len(text) > 1000:
         text = text[:400] + " ... " + text[-400:]
     try:
@@ -57,14 +55,14 @@ def _complain(code: int, text: str) -> int:
     return code
 
 
-def _end(code: int) -> NoReturn:
-    """Ends with this code.  Python would make it 120 if something is left in a buffer that cannot be written."""
+def _exit_with(code: int) -> NoReturn:
+    """Exit with this code.  Python would change it to 120 if a buffer cannot be flushed."""
     try:
         sys.stderr.flush()
-    except (OSError, AttributeError):  # None where it was closed before we began
+    except (OSError, AttributeError):  # None where it was closed before we started
         os._exit(code or EXIT_DISK)
     sys.exit(code)
 
 
 if __name__ == "__main__":
-    _end(main())
+    _exit_with(main())

@@ -50,7 +50,7 @@ class Config:
     max_notification_interval_ms: int = 60000
     connect_timeout_ms: int = 5000
     snap_count: int = SNAP_COUNT
-    """snapCount: so many committed transactions in the log, or up to a half more, become a snapshot."""
+    """snapCount: the number of committed transactions in the log that triggers a snapshot (plus up to half)."""
     data_dir: str = ""
     client_address: Optional[Address] = None
     listen_on_all_ips: bool = False

@@ -31,6 +31,7 @@ INT, LONG = 31, 63
 
 _ESCAPES = {"t": "\t", "r": "\r", "n": "\n", "f": "\f"}
 _WHITE = " \t\f"
+_PHYSICAL_LINE = re.compile(r"[ \t\f]*([^\r\n]*)(?:\r\n|\r|\n)?")
 _TRIMMED = "".join(map(chr, range(33)))
 
 
@@ -38,8 +39,8 @@ class ConfigError(Exception):
     """What is wrong (`problem`), where (`file`, `line` 0 when it is the file as a whole, `key`), and what to do."""
 
     def __init__(self, file: str, line: int, key: str, problem: str, remedy: str) -> None:
-        place = printable(file) + (":%d" % line if line else "") + (": " + printable(key) if key else "")
-        super().__init__("%s: %s; %s" % (place, problem, remedy))
+        location = printable(file) + (":%d" % line if line else "") + (": " + printable(key) if key else "")
+        super().__init__("%s: %s; %s" % (location, problem, remedy))
         self.file, self.line, self.key, self.problem, self.remedy = file, line, key, problem, remedy
 
 
@@ -86,7 +87,7 @@ def read(path: str) -> Dict[str, Property]:
         raise ConfigError(path, 0, "", "this is not a path", "name a zoo.cfg that can be read") from None
     if len(data) > MAX_BYTES:
         raise ConfigError(path, 0, "", "it is longer than %d bytes" % MAX_BYTES, "name a zoo.cfg that can be read")
-    return {found.key: found for found in parse(data, path)}
+    return {entry.key: entry for entry in parse(data, path)}
 
 
 def parse(data: bytes, path: str) -> Iterator[Property]:
@@ -106,38 +107,30 @@ def parse(data: bytes, path: str) -> Iterator[Property]:
 def _logical_lines(text: str) -> Iterator[Tuple[int, str]]:
     """Lines after joining, without comments and blank ones, and the number of the first line of each (LineReader)."""
     starts = [0] + [match.end() for match in re.finditer(r"\r\n|\r|\n", text)]
-    chars: List[str] = []
-    at = first = 0
-    skip_white, joined, backslash = True, False, False
+    at = 0
     while at < len(text):
-        c = text[at]
-        at += 1
-        if skip_white:
-            if c in _WHITE or (not joined and c in "\r\n"):
-                continue
-            skip_white = joined = False
-        if not chars:
-            if c in "#!":
-                while at < len(text) and text[at] not in "\r\n":
-                    at += 1
-                skip_white = True
-                continue
-            first = at - 1
-        if c not in "\r\n":
-            chars.append(c)
-            backslash = c == "\\" and not backslash
-        elif not chars:
-            skip_white = True
-        elif backslash and at < len(text):
-            chars.pop()
-            skip_white, joined, backslash = True, True, False
-            if c == "\r" and text[at] == "\n":
-                at += 1
-        else:
-            yield bisect.bisect_right(starts, first), "".join(chars[:-1] if backslash else chars)
-            chars, skip_white, backslash = [], True, False
-    if chars:
-        yield bisect.bisect_right(starts, first), "".join(chars[:-1] if backslash else chars)
+        first, at, line = _logical_line(text, at)
+        if line is not None:
+            yield bisect.bisect_right(starts, first), line
+
+
+def _logical_line(text: str, at: int) -> Tuple[int, int, Optional[str]]:
+    """Where the next logical line starts and ends, and its text: None if it is blank or a comment."""
+    line, first, end = "", at, at
+    while True:
+        match = _PHYSICAL_LINE.match(text, end)
+        assert match is not None
+        part, end = match[1], match.end()
+        if not line:
+            if part[:1] in ("", "#", "!"):
+                return first, end, None
+            first = match.start(1)
+        line += part
+        if (len(part) - len(part.rstrip("\\"))) % 2 == 0:
+            return first, end, line
+        line = line[:-1]
+        if match.end(1) + 1 >= len(text):  # nothing follows that it could be joined to
+            return first, end, line
 
 
 def _separate(text: str) -> Tuple[int, int]:

@@ -65,14 +65,14 @@ _SYSTEM_INTS = {
 }
 """Keys that ZooKeeper reads with Integer.getInteger: the field, and the least value that makes sense."""
 
-_UNSPOKEN = {
+_UNSUPPORTED = {
     "sslQuorum": "TLS on the quorum and election ports",
     "portUnification": "TLS on the quorum and election ports",
     "quorum.auth.enableSasl": "SASL on the quorum and election ports",
     "multiAddress.enabled": "several addresses for a server",
     "reconfigEnabled": "reconfiguration",
 }
-_NOT_SPOKEN = " is not spoken by this server"
+_NOT_SUPPORTED = " is not supported by this server"
 _NEED_SASL = ("quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl")
 _POSITIVE = ("tickTime", "initLimit", "syncLimit", "cnxTimeout")
 _IGNORED = {
@@ -88,16 +88,10 @@ _IGNORED = {
 
 def load(path: str) -> Config:
     """The configuration in the file `path`, with the sid of its data folder's `myid`.  Raises `ConfigError`."""
-    found = properties.read(path)
-    settings: Dict[str, Property] = {}
-    for prop in found.values():
-        key = trim(prop.key)
-        if key in settings:
-            raise prop.error("it is on line %d already, with other white space" % settings[key].line, "keep one")
-        settings[key] = prop
-    ints, flags = _checked(settings)
+    settings = _read_settings(path)
+    ints, flags = _parse_values(settings)
     dynamic = settings.get("dynamicConfigFile")
-    lines = list(found.values()) if dynamic is None else _dynamic_lines(dynamic, path, settings)
+    lines = list(settings.values()) if dynamic is None else _dynamic_lines(dynamic, path, settings)
     members = _members(lines, path)
     _check_standalone(members, flags.get("standaloneEnabled", True), lines)
     groups, weights = _groups(lines, members)
@@ -137,41 +131,59 @@ def load(path: str) -> Config:
         connect_timeout_ms=ints.get("cnxTimeout", Config.connect_timeout_ms),
         **{name: value for name, value in numbers.items() if value is not None},
     )
+    _check_session_timeouts(config, path, settings)
+    return config
+
+
+def _read_settings(path: str) -> Dict[str, Property]:
+    """The file's properties, by their trimmed keys."""
+    settings: Dict[str, Property] = {}
+    for entry in properties.read(path).values():
+        key = trim(entry.key)
+        if key in settings:
+            raise entry.error("it is on line %d already, with other white space" % settings[key].line, "keep one")
+        settings[key] = entry
+    return settings
+
+
+def _check_session_timeouts(config: Config, path: str, settings: Dict[str, Property]) -> None:
     shortest, longest = config.session_timeouts
     if shortest > longest:
         key = next((key for key in ("minSessionTimeout", "maxSessionTimeout", "tickTime") if key in settings), "")
         line = settings[key].line if key else 0
         problem = "minSessionTimeout, %d ms, is larger than maxSessionTimeout, %d ms" % (shortest, longest)
         raise ConfigError(path, line, key, problem, "set both (by default 2 and 20 ticks)")
-    return config
 
 
-def _checked(settings: Dict[str, Property]) -> Tuple[Dict[str, int], Dict[str, bool]]:
-    """The numbers and the flags.  Raises `ConfigError` for what ZooKeeper refuses, and for what is not spoken here."""
+def _parse_values(settings: Dict[str, Property]) -> Tuple[Dict[str, int], Dict[str, bool]]:
+    """The numbers and the flags.  Raises `ConfigError` for what ZooKeeper refuses or this server does not support."""
     ints = {key: settings[key].number() for key in _INTS if key in settings}
     for key in _LONGS:
         if key in settings:
             settings[key].number(LONG)
     flags = {key: settings[key].flag() for key in _FLAGS if key in settings}
-    for key, (wrong, problem, remedy) in {
-        **{key: (flags.get(key), what + _NOT_SPOKEN, "set it to false") for key, what in _UNSPOKEN.items()},
+    for key, (is_wrong, problem, remedy) in {
+        **{
+            key: (flags.get(key), description + _NOT_SUPPORTED, "set it to false")
+            for key, description in _UNSUPPORTED.items()
+        },
         **{key: (flags.get(key), "quorum.auth.enableSasl is not true", "set it to false") for key in _NEED_SASL},
         **{key: (ints.get(key, 1) < 1, "the value is below 1", "correct the value") for key in _POSITIVE},
         "electionAlg": (ints.get("electionAlg", 3) != 3, "there is no election algorithm but 3", "leave the line out"),
         "secureClientPort": (
             ints.get("secureClientPort"),
-            "TLS on the client port" + _NOT_SPOKEN,
+            "TLS on the client port" + _NOT_SUPPORTED,
             "leave the line out",
         ),
-        "secureClientPortAddress": (True, "TLS on the client port" + _NOT_SPOKEN, "leave the line out"),
+        "secureClientPortAddress": (True, "TLS on the client port" + _NOT_SUPPORTED, "leave the line out"),
         "observerMasterPort": (
             ints.get("observerMasterPort", 0) > 0,
-            "a follower that serves observers" + _NOT_SPOKEN,
+            "a follower that serves observers" + _NOT_SUPPORTED,
             "leave the line out, here and on the observers",
         ),
-        "oraclePath": (True, "the two-server oracle" + _NOT_SPOKEN, "leave the line out"),
+        "oraclePath": (True, "the two-server oracle" + _NOT_SUPPORTED, "leave the line out"),
     }.items():
-        if wrong and key in settings:
+        if is_wrong and key in settings:
             raise settings[key].error(problem, remedy)
     version = settings.get("version")
     if version is not None and not re.fullmatch("[+-]?0*[0-9a-fA-F]{1,15}", version.value):
@@ -190,34 +202,34 @@ def _session_timeout(ints: Dict[str, int], key: str) -> Optional[int]:
 def _notes(settings: Dict[str, Property]) -> Dict[str, str]:
     """What is ignored, and what this server does instead."""
     notes: Dict[str, str] = {}
-    known = {*_INTS, *_LONGS, *_FLAGS, *_TEXTS, *_SYSTEM_INTS}
-    for key, found in settings.items():
+    known_keys = {*_INTS, *_LONGS, *_FLAGS, *_TEXTS, *_SYSTEM_INTS}
+    for key, entry in settings.items():
         text = ""
         if key in _IGNORED:
-            text = "is ignored: " + _IGNORED[key] if key not in _FLAGS or found.flag() else ""
+            text = "is ignored: " + _IGNORED[key] if key not in _FLAGS or entry.flag() else ""
         elif key == "maxClientCnxns":
-            text = "" if 0 < found.number() <= MAX_CLIENTS else "ends at %d: there are no more in all" % MAX_CLIENTS
+            text = "" if 0 < entry.number() <= MAX_CLIENTS else "ends at %d: there are no more in all" % MAX_CLIENTS
         elif key == "syncEnabled":
-            text = "" if found.flag() else "is ignored: an observer stores what the leader sends"
+            text = "" if entry.flag() else "is ignored: an observer stores what the leader sends"
         elif key.startswith("metricsProvider."):
             text = "is ignored: there are no metrics but those of mntr"
-        elif key in _SYSTEM_INTS and _system_int(found) is None:
-            text = "is ignored: %s is not a number that ZooKeeper reads here" % quoted(found.trimmed)
-        elif key not in known and not key.startswith(("server.", "group", "weight")):
+        elif key in _SYSTEM_INTS and _system_int(entry) is None:
+            text = "is ignored: %s is not a number that ZooKeeper reads here" % quoted(entry.trimmed)
+        elif key not in known_keys and not key.startswith(("server.", "group", "weight")):
             text = "is not known to this server, and ignored"
         if text:
-            notes[key] = "%s:%d: %s %s" % (printable(found.file), found.line, printable(key) or "the empty key", text)
+            notes[key] = "%s:%d: %s %s" % (printable(entry.file), entry.line, printable(key) or "the empty key", text)
     return notes
 
 
-def _system_int(found: Property) -> Optional[int]:
+def _system_int(entry: Property) -> Optional[int]:
     """A number that ZooKeeper reads with Integer.getInteger: None where it takes the default instead."""
-    value = _decode_int(found.trimmed)
-    if value is None or (trim(found.key) == "electionPortBindRetry" and value < 0):
+    value = _decode_int(entry.trimmed)
+    if value is None or (trim(entry.key) == "electionPortBindRetry" and value < 0):
         return None
-    _, least = _SYSTEM_INTS[trim(found.key)]
+    _, least = _SYSTEM_INTS[trim(entry.key)]
     if value < least:
-        raise found.error("%d is below %d" % (value, least), "correct the value")
+        raise entry.error("%d is below %d" % (value, least), "correct the value")
     return value
 
 
@@ -234,9 +246,9 @@ def _decode_int(text: str) -> Optional[int]:
 
 def _dynamic_lines(dynamic: Property, path: str, settings: Dict[str, Property]) -> List[Property]:
     """The properties of the dynamic file.  With it, the servers and their groups may not be in the static one."""
-    for key, found in settings.items():
+    for key, entry in settings.items():
         if key.startswith(("server.", "group", "weight")):
-            raise found.error("there is a dynamicConfigFile, and this line is not in it", "move the line there")
+            raise entry.error("there is a dynamicConfigFile, and this line is not in it", "move the line there")
     try:
         lines = list(properties.read(dynamic.trimmed).values())
     except ConfigError as error:
@@ -245,35 +257,37 @@ def _dynamic_lines(dynamic: Property, path: str, settings: Dict[str, Property]) 
         raise dynamic.error(
             "%s: %s" % (printable(dynamic.trimmed), error.problem), "name a file that can be read"
         ) from None
-    for found in lines:
-        if trim(found.key) == "version":
-            raise found.error("a dynamic file has no version inside", "remove the line; its name ends with the version")
-        if not trim(found.key).startswith(("server.", "group", "weight")):
-            raise found.error("a dynamic file has servers, groups and weights only", "move the line to %s" % path)
+    for entry in lines:
+        if trim(entry.key) == "version":
+            raise entry.error("a dynamic file has no version inside", "remove the line; its name ends with the version")
+        if not trim(entry.key).startswith(("server.", "group", "weight")):
+            raise entry.error("a dynamic file has servers, groups and weights only", "move the line to %s" % path)
     if os.path.exists(path + ".dynamic.next"):
-        problem = "a reconfiguration was begun, which is not spoken by this server"
+        problem = "a reconfiguration was started, which is not supported by this server"
         raise ConfigError(path + ".dynamic.next", 0, "", problem, "finish it with ZooKeeper, or remove the file")
     return lines
 
 
-def _numbered(lines: List[Property], prefix: str, what: str) -> List[Tuple[int, Property]]:
+def _numbered(lines: List[Property], prefix: str, description: str) -> List[Tuple[int, Property]]:
     """The properties `<prefix>.<number>`, in order of the numbers.  ZooKeeper lets text stand before the dot."""
-    taken: Dict[int, Property] = {}
-    for found in lines:
-        if not found.key.startswith(prefix):
+    by_number: Dict[int, Property] = {}
+    for entry in lines:
+        if not entry.key.startswith(prefix):
             continue
-        text = found.key.partition(".")[2] if "." in found.key else found.key
+        text = entry.key.partition(".")[2] if "." in entry.key else entry.key
         value = number(text, LONG)
         if value is None or not 0 <= value <= _MAX_SID:
-            raise found.error("%s is not a %s" % (quoted(text), what), "write %s.<number>" % prefix.rstrip("."))
-        if value in taken:
-            raise found.error("line %d gives the same %s" % (taken[value].line, what), "keep one of the two lines")
-        taken[value] = found
-    return list(taken.items())
+            raise entry.error("%s is not a %s" % (quoted(text), description), "write %s.<number>" % prefix.rstrip("."))
+        if value in by_number:
+            raise entry.error(
+                "line %d gives the same %s" % (by_number[value].line, description), "keep one of the two lines"
+            )
+        by_number[value] = entry
+    return list(by_number.items())
 
 
 def _members(lines: List[Property], path: str) -> Tuple[Member, ...]:
-    members = tuple(_parse_member(sid, found) for sid, found in _numbered(lines, "server.", "server id"))
+    members = tuple(_parse_member(sid, entry) for sid, entry in _numbered(lines, "server.", "server id"))
     if not any(member.role == PARTICIPANT for member in members):
         raise ConfigError(path, 0, "server.N", "there is no participant", "add server.N=host:2888:3888 lines")
     return members
@@ -282,37 +296,37 @@ def _members(lines: List[Property], path: str) -> Tuple[Member, ...]:
 def _check_standalone(members: Tuple[Member, ...], standalone_enabled: bool, lines: List[Property]) -> None:
     participants = [member for member in members if member.role == PARTICIPANT]
     if standalone_enabled and len(participants) == 1 and len(members) > 1:
-        found = next(line for line in lines if line.key.startswith("server."))
-        raise found.error("there is one participant, and observers", "write standaloneEnabled=false")
+        entry = next(line for line in lines if line.key.startswith("server."))
+        raise entry.error("there is one participant, and observers", "write standaloneEnabled=false")
 
 
-def _parse_member(sid: int, found: Property) -> Member:
+def _parse_member(sid: int, entry: Property) -> Member:
     remedy = "write server.%d=host:quorumPort:electionPort[:role][;[host:]clientPort]" % sid
-    sections = split(found.value, ";")
+    sections = split(entry.value, ";")
     servers = split(sections[0], "|") if sections else []
     if len(servers) > 1:
-        raise found.error("several addresses for a server are not spoken by this server", "keep one address")
+        raise entry.error("several addresses for a server are not supported by this server", "keep one address")
     parts = _host_and_ports(servers[0]) if servers else None
     if parts is None or not 3 <= len(parts) <= 4 or len(sections) > 2:
-        raise found.error("%s is not host:quorumPort:electionPort[:role]" % quoted(found.value), remedy)
+        raise entry.error("%s is not host:quorumPort:electionPort[:role]" % quoted(entry.value), remedy)
     quorum_port, election_port = _port(parts[1]), _port(parts[2])
     if quorum_port is None or election_port is None:
-        raise found.error("a port of %s is not a number from 1 to 65535" % quoted(servers[0]), remedy)
+        raise entry.error("a port of %s is not a number from 1 to 65535" % quoted(servers[0]), remedy)
     if quorum_port == election_port:
-        raise found.error("quorum port and election port are both %d" % quorum_port, "give them different numbers")
+        raise entry.error("quorum port and election port are both %d" % quorum_port, "give them different numbers")
     role = trim(parts[3]).lower() if len(parts) == 4 else PARTICIPANT
     if role not in (PARTICIPANT, OBSERVER):
-        raise found.error("role %s" % quoted(parts[3]), "write participant or observer")
+        raise entry.error("role %s" % quoted(parts[3]), "write participant or observer")
     client = None
     if len(sections) == 2:
         client_parts = _host_and_ports(sections[1])
         client_port = _port(client_parts[-1]) if client_parts and len(client_parts) <= 2 else None
         if not client_parts or client_port is None:
-            raise found.error("%s is not [host:]clientPort" % quoted(sections[1]), remedy)
+            raise entry.error("%s is not [host:]clientPort" % quoted(sections[1]), remedy)
         client = (client_parts[0] if len(client_parts) == 2 else "0.0.0.0", client_port)
     for host in (parts[0], client[0] if client is not None else parts[0]):
         if not host or not host.isprintable() or " " in host:
-            raise found.error("%s is not the name or address of a host" % quoted(host), remedy)
+            raise entry.error("%s is not the name or address of a host" % quoted(host), remedy)
     return Member(sid, parts[0], quorum_port, election_port, role, client)
 
 
@@ -323,31 +337,33 @@ def _groups(
     participants = [member.sid for member in members if member.role == PARTICIPANT]
     groups: List[Tuple[int, FrozenSet[int]]] = []
     group_of: Dict[int, int] = {}
-    for group, found in _numbered(lines, "group", "group id"):
-        texts = split(found.value, ":")
+    for group, entry in _numbered(lines, "group", "group id"):
+        texts = split(entry.value, ":")
         if not texts:
-            raise found.error("the group is empty", "write ids of server.N lines, joined by :")
+            raise entry.error("the group is empty", "write ids of server.N lines, joined by :")
         for text in texts:
             sid = number(text, LONG)
             if sid not in participants or sid is None:
                 remedy = "write ids of server.N lines, joined by :"
-                raise found.error("%s is the id of no participant" % quoted(text), remedy)
+                raise entry.error("%s is the id of no participant" % quoted(text), remedy)
             if sid in group_of:
-                raise found.error("server %d is in two groups, or twice in one" % sid, "keep it in one group")
+                raise entry.error("server %d is in two groups, or twice in one" % sid, "keep it in one group")
             group_of[sid] = group
         groups.append((group, frozenset(sid for sid in group_of if group_of[sid] == group)))
-    weights: List[Tuple[int, int]] = []
-    for sid, found in _numbered(lines, "weight", "server id"):
-        weight = number(found.value, LONG)
-        if weight is None or not 0 <= weight <= _MAX_INT:
-            raise found.error("%s is not a whole number from 0 to 2^31-1" % quoted(found.value), "correct the value")
-        weights.append((sid, weight))
+    weights = tuple((sid, _weight(entry)) for sid, entry in _numbered(lines, "weight", "server id"))
     last = next((line for line in reversed(lines) if trim(line.key).startswith(("group", "weight"))), None)
     if last is not None:
         for sid in participants:
             if sid not in group_of:
                 raise last.error("server %d is in no group" % sid, "add it to a group.N line")
-    return tuple(groups), tuple(weights)
+    return tuple(groups), weights
+
+
+def _weight(entry: Property) -> int:
+    weight = number(entry.value, LONG)
+    if weight is None or not 0 <= weight <= _MAX_INT:
+        raise entry.error("%s is not a whole number from 0 to 2^31-1" % quoted(entry.value), "correct the value")
+    return weight
 
 
 def _client_address(settings: Dict[str, Property], ints: Dict[str, int], me: Member) -> Optional[Address]:

@@ -303,7 +303,7 @@ class World(Topology):
 
     def _perform_other(self, process: SimulatedProcess, effect: Effect) -> None:
         if isinstance(effect, Reached):
-            self.reached(effect.mark)
+            self.reached(effect.point)
         elif isinstance(effect, Reply):
             self.reply(process, effect)
         elif isinstance(effect, Report):

@@ -2,16 +2,16 @@
 
 Rules:
 
-1.  All addresses of a name get a chance within one attempt to dial.  The first is dialled at once, and each further one
+1.  All addresses of a name are tried within one attempt to dial.  The first is dialed at once, and each further one
     `STAGGER_S` after the one before (or as soon as that is refused), but all of them within the first half of the
     attempt.  The first that connects is used.  So a name whose IPv6 packets are dropped costs a quarter of a second.
 2.  A lookup goes on when a dial gives up, and serves the next dial of that name: a slow resolver delays a connection,
     and does not prevent it.  No name is looked up twice at once.
     Each lookup has a thread of its own, which nobody waits for, not even at the end of the process.  The names of the
-    configuration always get theirs.  Peers may name others in their initial messages: no more than `MAX_STRANGE` of
-    those are looked up at once, so names that never resolve delay nobody but each other.  A literal address needs no
-    lookup.
-3.  A server listens on every address of its name that the host has, and says which it has not.  An address that is in
+    configuration always get theirs.  Peers may name others in their initial messages: at most
+    `MAX_UNKNOWN_LOOKUPS` of those are looked up at once, so names that never resolve delay only each other.  A literal
+    address needs no lookup.
+3.  A server listens on every address of its name that the host has, and logs the others.  An address that is in
     use, or may not be used, fails the listener.
 
 Example: zk2 has fd00::2, whose packets are dropped, and 10.42.0.2.  `connect` begins with fd00::2, dials 10.42.0.2
@@ -33,9 +33,9 @@ from onethrone.node.wire.messages import Address
 
 STAGGER_S = 0.25
 MAX_ADDRESSES = 16
-MAX_STRANGE = 8
+MAX_UNKNOWN_LOOKUPS = 8
 """Maximum number of lookups of names outside the configuration that are in flight, or done and not yet used."""
-KEPT_S = 10.0
+LOOKUP_TTL_S = 10.0
 """Seconds for which the result of a lookup waits for the next dial."""
 
 BACKLOG = 128
@@ -73,11 +73,11 @@ class Resolver:
             return literal
         lookup = self._lookups.get(address)
         if lookup is None:
-            strange = len(self._lookups.keys() - self._configured)
-            if strange >= MAX_STRANGE and address not in self._configured:
-                raise OSError("%d lookups of names outside the configuration are under way" % strange)
+            unknown = len(self._lookups.keys() - self._configured)
+            if unknown >= MAX_UNKNOWN_LOOKUPS and address not in self._configured:
+                raise OSError("%d lookups of names outside the configuration are under way" % unknown)
             lookup = look_up(address)
-            lookup.add_done_callback(lambda done: self._done(address, done))
+            lookup.add_done_callback(lambda done: self._on_lookup_done(address, done))
             self._lookups[address] = lookup
         try:
             return await asyncio.shield(lookup)
@@ -85,10 +85,10 @@ class Resolver:
             if lookup.done():
                 self._forget(address, lookup)
 
-    def _done(self, address: Address, lookup: asyncio.Future[List[ResolvedAddress]]) -> None:
+    def _on_lookup_done(self, address: Address, lookup: asyncio.Future[List[ResolvedAddress]]) -> None:
         if not lookup.cancelled():
             lookup.exception()  # it may have no other reader
-            asyncio.get_running_loop().call_later(KEPT_S, self._forget, address, lookup)
+            asyncio.get_running_loop().call_later(LOOKUP_TTL_S, self._forget, address, lookup)
 
     def _forget(self, address: Address, lookup: asyncio.Future[List[ResolvedAddress]]) -> None:
         if self._lookups.get(address) is lookup:
@@ -100,7 +100,7 @@ class Resolver:
 
 
 def _literal(address: Address) -> Optional[List[ResolvedAddress]]:
-    """What getaddrinfo says of an address in digits, at once; None for a name."""
+    """Resolve a numeric address without blocking; None for a name."""
     try:
         return _addresses(address, socket.AI_NUMERICHOST)
     except (OSError, UnicodeError):
@@ -109,8 +109,10 @@ def _literal(address: Address) -> Optional[List[ResolvedAddress]]:
 
 def _addresses(address: Address, flags: int = 0) -> List[ResolvedAddress]:
     host, port = address
-    found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
-    return list(dict.fromkeys(ResolvedAddress(family, where) for family, _, _, _, where in found))[:MAX_ADDRESSES]
+    results = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
+    return list(dict.fromkeys(ResolvedAddress(family, sockaddr) for family, _, _, _, sockaddr in results))[
+        :MAX_ADDRESSES
+    ]
 
 
 def look_up(address: Address) -> asyncio.Future[List[ResolvedAddress]]:
@@ -118,26 +120,26 @@ def look_up(address: Address) -> asyncio.Future[List[ResolvedAddress]]:
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[List[ResolvedAddress]] = loop.create_future()
 
-    def settle(found: List[ResolvedAddress], error: Optional[Exception]) -> None:
+    def complete(results: List[ResolvedAddress], error: Optional[Exception]) -> None:
         if answer.cancelled():
             return
         if error is None:
-            answer.set_result(found)
+            answer.set_result(results)
         else:
             answer.set_exception(error)
 
-    def ask() -> None:
-        found: List[ResolvedAddress] = []
-        failed: Optional[Exception] = None
+    def resolve() -> None:
+        results: List[ResolvedAddress] = []
+        failure: Optional[Exception] = None
         try:
-            found = _addresses(address)
+            results = _addresses(address)
         except Exception as error:  # noqa: BLE001 - it is for whoever waits for the answer
-            failed = error
+            failure = error
         with contextlib.suppress(RuntimeError):  # the loop is closed: the server has ended, and nobody waits
-            loop.call_soon_threadsafe(settle, found, failed)
+            loop.call_soon_threadsafe(complete, results, failure)
 
     try:
-        threading.Thread(target=ask, name="lookup", daemon=True).start()
+        threading.Thread(target=resolve, name="lookup", daemon=True).start()
     except RuntimeError as error:  # this user has too many threads
         raise OSError("cannot look up a name: %s" % error) from None
     return answer
@@ -147,34 +149,34 @@ async def connect(addresses: List[ResolvedAddress], within_s: float) -> socket.s
     """A socket that is connected to one of the addresses (rule 1).  Raises the OSError of the first one if all fail."""
     stagger_s = min(STAGGER_S, within_s / 2 / max(len(addresses), 1))
     waiting: Set[asyncio.Task[socket.socket]] = set()
-    every: List[asyncio.Task[socket.socket]] = []
+    attempts: List[asyncio.Task[socket.socket]] = []
     winner = None
     try:
-        while winner is None and (len(every) < len(addresses) or waiting):
-            more = len(every) < len(addresses)
+        while winner is None and (len(attempts) < len(addresses) or waiting):
+            more = len(attempts) < len(addresses)
             if more:
-                every.append(asyncio.get_running_loop().create_task(_connect(addresses[len(every)])))
-                waiting.add(every[-1])
-                more = len(every) < len(addresses)
+                attempts.append(asyncio.get_running_loop().create_task(_connect(addresses[len(attempts)])))
+                waiting.add(attempts[-1])
+                more = len(attempts) < len(addresses)
             done, waiting = await asyncio.wait(
                 waiting, timeout=stagger_s if more else None, return_when=asyncio.FIRST_COMPLETED
             )
-            winner = next((task for task in every if task in done and task.exception() is None), None)
+            winner = next((task for task in attempts if task in done and task.exception() is None), None)
         if winner is None:
-            raise every[0].exception() or OSError("it has no address")
+            raise attempts[0].exception() or OSError("it has no address")
         return winner.result()
     finally:
-        for task in every:
+        for task in attempts:
             task.cancel()
             if task is not winner and task.done() and not task.cancelled() and task.exception() is None:
                 task.result().close()
 
 
-async def _connect(to: ResolvedAddress) -> socket.socket:
-    sock = socket.socket(to.family, socket.SOCK_STREAM)
+async def _connect(target: ResolvedAddress) -> socket.socket:
+    sock = socket.socket(target.family, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)
-        await asyncio.get_running_loop().sock_connect(sock, to.address)
+        await asyncio.get_running_loop().sock_connect(sock, target.address)
     except BaseException:
         sock.close()
         raise
@@ -195,15 +197,15 @@ async def listeners(
     servers: List[asyncio.AbstractServer] = []
     absent: List[str] = []
     last = OSError(errno.EADDRNOTAVAIL, os.strerror(errno.EADDRNOTAVAIL))
-    for to in await look_up(address):
+    for target in await look_up(address):
         try:
-            servers.append(await loop.create_server(factory, to.host, port, reuse_address=True, backlog=backlog))
+            servers.append(await loop.create_server(factory, target.host, port, reuse_address=True, backlog=backlog))
         except OSError as error:
             if error.errno not in _ABSENT:
                 for server in servers:
                     server.close()
                 raise
-            absent.append(to.host)
+            absent.append(target.host)
             last = error
     if not servers:
         raise last
@@ -219,7 +221,7 @@ class BindError(Exception):
 async def listen(
     factory: Callable[[], asyncio.BaseProtocol],
     address: Address,
-    what: str,
+    label: str,
     log: Callable[[str, str], None],
     attempts: int = BIND_ATTEMPTS,
 ) -> List[asyncio.AbstractServer]:
@@ -227,19 +229,19 @@ async def listen(
     host, port = address
     for attempt in itertools.count(1):
         try:
-            return await listeners(factory, address, BACKLOG, lambda text: log("WARN", what + ": " + text))
+            return await listeners(factory, address, BACKLOG, lambda text: log("WARN", label + ": " + text))
         except (OSError, UnicodeError, ValueError) as error:
-            problem = "%s: cannot listen on %s port %d: %s" % (what, host or "any address,", port, reason(error))
+            problem = "%s: cannot listen on %s port %d: %s" % (label, host or "any address,", port, reason(error))
             if attempt == attempts:
                 raise BindError(problem) from None
-        if attempt & (attempt - 1) == 0:  # the first, the second, the fourth ...: it may go on for ever
+        if attempt & (attempt - 1) == 0:  # the first, the second, the fourth ...: it may go on forever
             log("WARN", "%s; trying again every %g s (attempt %d)" % (problem, BIND_PAUSE_S, attempt))
         await asyncio.sleep(BIND_PAUSE_S)
     raise AssertionError("not reached")
 
 
 def reason(error: Exception) -> str:
-    """The system's words for what failed."""
+    """The operating system's message for the error."""
     number = getattr(error, "errno", None)
     if isinstance(number, int) and number > 0:
         return os.strerror(number)

@@ -1,27 +1,27 @@
 """The TCP agent: one server of the ensemble as a process, around the protocol core.
 
-The model.  Everything runs in one thread.  `Agent.tell(event)` steps the core with the event, writes the input to the
-journal, and performs the effects.
+The model.  Everything runs in one thread.  `Agent.deliver(event)` steps the core with the event, writes the input to
+the journal, and performs the effects.
 
-1.  Effects are performed one at a time, in their order.  A storage effect is durable before the next effect begins
-    (`events.py`).  Events that come up meanwhile wait until all effects are performed.
-    Group commit is the one liberty, and nobody can see it: the transactions of one turn (`turns.py`) share a sync.
-    They are kept back, and so is every message and answer after the first of them.  At the end of the turn, before any
-    other kind of effect, or when there are `MAX_BATCH` of them, they are appended as one record and synced, and then
-    the rest goes out, in order.  So a transaction may be on disk before a message that comes before it is out; no
-    message that comes after it is out before it is on disk.
+1.  Effects are performed one at a time, in order.  A storage effect is durable before the next effect starts
+    (`events.py`).  Events that occur meanwhile wait until all effects are performed.
+    Group commit is the one exception, and it cannot be observed: the transactions of one time slice (`round_robin.py`)
+    share a sync.  They are deferred, and so is every message and reply after the first of them.  They are appended as
+    one record and synced at the end of the slice, before any other kind of effect, or when there are `MAX_BATCH` of
+    them.  Then the deferred messages are sent, in order.  So a transaction may be on disk before an earlier message is
+    sent, but no later message is sent before it is on disk.
 2.  Nothing is performed before its input is in the journal.
-3.  A failure ends the process at once, and no further effect is performed (fail-stop).
-4.  The exit code says why the process ended: SIGTERM or SIGINT (0); wrong usage, configuration or a damaged disk (254);
-    a port that cannot be listened on (14, as ZooKeeper); a failed write, be it to the disk, the log or the events file
-    (10, as ZooKeeper); a failure of the core (1).
+3.  A failure stops the process at once, and no further effect is performed (fail-stop).
+4.  The exit code gives the reason: SIGTERM or SIGINT (0); wrong usage, configuration or a damaged disk (254); a port
+    that cannot be bound (14, as ZooKeeper); a failed write to the disk, the log or the events file (10, as ZooKeeper);
+    a failure of the core (1).
 
 The events file is JSON Lines: {"host_time": ns, "f": "started" | "state" | "stopped", "value": {...}}, where
 `host_time` is the host's true monotonic clock.
 
 Example: server 3 sends its vote, and it is better than ours.
 
-    tell(Received(4, Notification(...)))  ->  the journal's line, then a frame on each election connection
+    deliver(Received(4, Notification(...)))  ->  the journal's line, then a frame on each election connection
 """
 
 from __future__ import annotations
@@ -74,12 +74,12 @@ MAX_BATCH, MAX_BATCH_BYTES = 64, 4 * 1024 * 1024
 def log(level: str, text: str) -> None:
     """One line on standard error; `OSError` if it cannot be written.
 
-    Past Python's buffer: what is left in there when a write fails is tried again at the exit, and makes its code 120.
+    It bypasses Python's buffer, which would retry a failed write at exit and change the exit code to 120.
     """
     now = time.time()
     stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(now)) + ",%03d" % (now % 1 * 1000)
     line = ("%s %-5s %s\n" % (stamp, level, text.replace("\n", " | "))).encode("utf-8", "backslashreplace")
-    if sys.stderr is None:  # it was closed before we began, and its number may be that of any file of ours
+    if sys.stderr is None:  # it was closed before we started, and its number may be that of any file of ours
         raise OSError("log: standard error is closed")
     if os.write(STDERR, line) != len(line):
         raise OSError("log: short write, is the disk full?")
@@ -117,54 +117,61 @@ class Agent:
             self.server = server_class(config, self.durable)
         except WireError as error:
             raise self.storage.damaged(error) from None
-        self.complaints = RateLimitedLog(log)
-        self.links = Links(config, self.tell, self.log, self._turns(), self._wake_clients, lambda: self.server.serving)
-        self.client_port = ClientPort(
-            self.server, self.tell, self.log, self._turns(), lambda: not self.links.slow, self.settle_for_reads
+        self.limited_log = RateLimitedLog(log)
+        self.links = Links(
+            config, self.deliver, self.log, self._new_scheduler(), self._wake_clients, lambda: self.server.serving
         )
-        self.ended: Optional[int] = None
-        self._end: Optional[asyncio.Future[None]] = None
+        self.client_port = ClientPort(
+            self.server,
+            self.deliver,
+            self.log,
+            self._new_scheduler(),
+            lambda: not self.links.slow,
+            self.flush_for_reads,
+        )
+        self.exit_code: Optional[int] = None
+        self._stopped: Optional[asyncio.Future[None]] = None
         self._timers: Dict[str, asyncio.TimerHandle] = {}
         self._inbox: Deque[Event] = deque()
         self._batch: List[AppendTxns] = []
         self._batch_bytes = 0
-        self._kept_back: List[Effect] = []
-        """Messages and answers that go out when the batch is on disk."""
-        self._in_turn = False
+        self._deferred: List[Effect] = []
+        """Messages and replies to send once the batch is on disk."""
+        self._in_slice = False
         self._stepping = True  # until the core has started: a peer may dial as soon as we listen
         self._now = 0
 
     async def run(self) -> int:
-        """Serves until the end; the process's exit code."""
+        """Serve until stopped.  Returns the process's exit code."""
         loop = asyncio.get_running_loop()
-        loop.set_exception_handler(self._on_stray_exception)
-        self._end = loop.create_future()
+        loop.set_exception_handler(self._on_loop_exception)
+        self._stopped = loop.create_future()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.stop, EXIT_OK, "signal %d" % number)
         listening = loop.create_task(self.listen())
-        await asyncio.wait({listening, self._end}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({listening, self._stopped}, return_when=asyncio.FIRST_COMPLETED)
         if listening.done():
             listening.result()  # it may have failed
         listening.cancel()  # it may still wait for a port, or for its own name
-        await self._end
+        await self._stopped
         self.client_port.close()
         self.links.close()
-        await asyncio.sleep(0)  # what is closing gets its turn
+        await asyncio.sleep(0)  # let the transports close
         self.storage.close()
-        assert self.ended is not None
-        return self.ended
+        assert self.exit_code is not None
+        return self.exit_code
 
     async def listen(self) -> None:
-        """Listens on the ports, and begins."""
+        """Listen on the ports, and start the core."""
         try:
             await self.links.start()
             await self.client_port.start()
         except BindError as error:
             self.stop(EXIT_PORT, str(error))
-        if self.ended is None:
-            self.begin()
+        if self.exit_code is None:
+            self.start_core()
 
-    def begin(self) -> None:
+    def start_core(self) -> None:
         value = {"pid": os.getpid(), "sid": self.config.sid, "bug": self.bug}
         now = self.now()
         try:
@@ -178,29 +185,29 @@ class Agent:
         except Exception as error:  # noqa: BLE001 - whatever it is, this server must not go on (fail-stop)
             self.fail(error)
         self._stepping = False
-        self._go_on()
+        self._process_events()
 
     def stop(self, code: int, reason: str) -> None:
-        """Ends the process; no further effect is performed.
+        """Stop the process; no further effect is performed.
 
-        That it ends does not depend on what can still be written: of log and events file each is told what it can be
-        told, and if it cannot be written, the other one says so, and an end that was in order is a failed write.
+        It stops even if the log or the events file cannot be written.  The other one then records that failure, and an
+        exit code of 0 becomes that of a failed write.
         """
-        if self.ended is not None:
+        if self.exit_code is not None:
             return
-        self.ended = code
-        if self._end is not None:
-            self._end.set_result(None)
+        self.exit_code = code
+        if self._stopped is not None:
+            self._stopped.set_result(None)
         try:
             log("INFO" if code == EXIT_OK else "ERROR", "stopping: %s" % reason)
         except OSError as error:
             reason += "; the log cannot be written: %s" % error
-            self.ended = code = code or EXIT_DISK
+            self.exit_code = code = code or EXIT_DISK
         try:
             self.events.write("stopped", {"how": "exit", "code": code, "reason": reason})
         except OSError as error:
-            self.ended = code or EXIT_DISK
-            with contextlib.suppress(OSError):  # it is all the same now: the exit code says that a write failed
+            self.exit_code = code or EXIT_DISK
+            with contextlib.suppress(OSError):  # the exit code still reports the failed write
                 log("ERROR", "the events file cannot be written: %s" % error)
 
     def fail(self, error: Exception) -> None:
@@ -213,15 +220,15 @@ class Agent:
     def log(self, level: str, text: str) -> None:
         """For connections, whose callbacks asyncio runs: an `OSError` in there would cost no more than a connection."""
         try:
-            self.complaints.log(level, text)
+            self.limited_log.log(level, text)
         except OSError as error:
             self.fail(error)
 
-    def _on_stray_exception(self, loop: asyncio.AbstractEventLoop, context: Dict[str, Any]) -> None:
-        """What a callback raised, or asyncio itself met with."""
+    def _on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: Dict[str, Any]) -> None:
+        """What a callback raised, or asyncio itself ran into."""
         error = context.get("exception")
         if isinstance(error, OSError) and "socket" in context:
-            # A listener out of file descriptors, which tries again a second later: strangers can bring that about.
+            # A listener out of file descriptors, which tries again a second later: any client can cause that.
             self.log("WARN", "%s: %s" % (context["message"], error))
         elif isinstance(error, Exception):
             self.fail(error)
@@ -234,26 +241,26 @@ class Agent:
         self._now = max(self._now, time.monotonic_ns())
         return self._now
 
-    def tell(self, event: Event) -> None:
-        """Steps the core with `event`, after those that wait."""
+    def deliver(self, event: Event) -> None:
+        """Step the core with `event`, after the events that are already queued."""
         self._inbox.append(event)
-        self._go_on()
+        self._process_events()
 
-    def _go_on(self) -> None:
-        if self._stepping or self.ended is not None:
+    def _process_events(self) -> None:
+        if self._stepping or self.exit_code is not None:
             return
         self._stepping = True
         try:
-            self.work_off()
+            self._drain_inbox()
         except Exception as error:  # noqa: BLE001 - whatever it is, this server must not go on (fail-stop)
             self.fail(error)
         self._stepping = False
 
-    def work_off(self) -> None:
-        self.complaints.tell_left_out()
-        while self.ended is None and (self._inbox or (self._batch and not self._in_turn)):
+    def _drain_inbox(self) -> None:
+        self.limited_log.flush()
+        while self.exit_code is None and (self._inbox or (self._batch and not self._in_slice)):
             if not self._inbox:
-                self.settle()
+                self.flush_batch()
                 continue
             event = self._inbox.popleft()
             now = self.now()
@@ -261,54 +268,54 @@ class Agent:
             if self.journal is not None:
                 self.journal.step(now, event, effects, behind=bool(self._batch))
             self.perform(effects)
-        self.client_port.follow_server()
+        self.client_port.after_step()
 
     # ---- group commit (rule 1) -------------------------------------------------------------------------------------
 
-    def _turns(self) -> RoundRobin:
-        return RoundRobin(self._begin_turn, self._end_turn)
+    def _new_scheduler(self) -> RoundRobin:
+        return RoundRobin(self._start_slice, self._end_slice)
 
     def _wake_clients(self) -> None:
         self.client_port.wake()
 
-    def _begin_turn(self) -> None:
-        self._in_turn = True
+    def _start_slice(self) -> None:
+        self._in_slice = True
 
-    def _end_turn(self) -> None:
-        self._in_turn = False
-        self._go_on()
+    def _end_slice(self) -> None:
+        self._in_slice = False
+        self._process_events()
 
-    def settle_for_reads(self) -> bool:
-        """In a turn: puts on disk what clients may see in the tree; whether it is there."""
+    def flush_for_reads(self) -> bool:
+        """Within a slice, sync what clients could read in the tree.  Returns False if that failed."""
         if self._batch:
-            self._end_turn()
-            self._begin_turn()
-        return self.ended is None
+            self._end_slice()
+            self._start_slice()
+        return self.exit_code is None
 
-    def settle(self) -> None:
-        """The batch is durable; then what was kept back goes out."""
-        batch, kept_back = self._batch, self._kept_back
-        self._batch, self._kept_back, self._batch_bytes = [], [], 0
+    def flush_batch(self) -> None:
+        """Sync the batch, then send what was deferred."""
+        batch, deferred = self._batch, self._deferred
+        self._batch, self._deferred, self._batch_bytes = [], [], 0
         if batch:
             txns: Tuple[Txn, ...] = tuple(txn for effect in batch for txn in effect.txns)
             self.storage.perform(AppendTxns(txns))
-        self.perform(kept_back)
+        self.perform(deferred)
 
     def perform(self, effects: List[Effect]) -> None:
         for effect in effects:
-            if self.ended is not None:
+            if self.exit_code is not None:
                 return
             if isinstance(effect, AppendTxns):
                 self._batch.append(effect)
                 self._batch_bytes += sum(len(txn.record) for txn in effect.txns)
                 if len(self._batch) >= MAX_BATCH or self._batch_bytes >= MAX_BATCH_BYTES:
-                    self.settle()
+                    self.flush_batch()
             elif self._batch and isinstance(effect, (Send, Reply)):
-                self._kept_back.append(effect)
+                self._deferred.append(effect)
             elif isinstance(effect, (SetTimer, Log, Reached)):
                 self._perform(effect)
             else:
-                self.settle()
+                self.flush_batch()
                 self._perform(effect)
 
     def _perform(self, effect: Effect) -> None:
@@ -325,14 +332,14 @@ class Agent:
         elif isinstance(effect, Report):
             self.report(effect.op_value)
         elif isinstance(effect, Log):
-            self.complaints.log(effect.level, effect.text)
+            self.limited_log.log(effect.level, effect.text)
         elif not isinstance(effect, Reached):
             self.storage.perform(effect)
 
     def report(self, value: Dict[str, Any]) -> None:
         self.events.write("state", value)
-        shown = {key: value[key] for key in value if key not in ("evidence", "reason")}
-        log("INFO", "%s: %s evidence %s" % (value.get("reason"), shown, value.get("evidence")))
+        state = {key: value[key] for key in value if key not in ("evidence", "reason")}
+        log("INFO", "%s: %s evidence %s" % (value.get("reason"), state, value.get("evidence")))
 
     def set_timer(self, effect: SetTimer) -> None:
         old = self._timers.pop(effect.name, None)
@@ -348,7 +355,7 @@ class Agent:
             self.set_timer(effect)
             return
         del self._timers[effect.name]
-        self.tell(TimerDue(effect.name))
+        self.deliver(TimerDue(effect.name))
 
 
 def code_version() -> str:
@@ -366,7 +373,7 @@ def code_version() -> str:
 
 
 def serve(config: Config, server_class: Type[Server], bug: str, paths: Tuple[Optional[str], Optional[str]]) -> int:
-    """Runs a server until it ends; `paths` are those of the events file and of the journal."""
+    """Run a server until it stops; `paths` are those of the events file and of the journal."""
     events_path, journal_path = paths
     journal = Journal(journal_path) if journal_path is not None else None
     for note in config.other.values():

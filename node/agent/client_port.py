@@ -9,14 +9,14 @@ Everything else is answered with the error "unimplemented".
 1.  While the server is not serving, sessions are refused, and those that exist are closed, as ZooKeeper does.  Requests
     in flight have an unknown outcome.
 2.  A session lives in its connection; a transaction makes it and another ends it, as in ZooKeeper.  It has no ephemeral
-    nodes and no watches, so nothing is lost with it.  A client that asks for an old session is told that it has
-    expired, and begins a new one.
+    nodes and no watches, so nothing is lost with it.  A client that asks for an old session learns that it has
+    expired, and starts a new one.
 3.  Requests of one session are done one after another: a read that follows a write sees it.
 4.  Bounds: `MAX_CLIENTS` connections, of which maxClientCnxns from one address, a frame of jute.maxbuffer, `MAX_QUEUED`
-    requests read ahead (then the socket is not read), `MAX_UNSENT` bytes of answers (then no request is begun), and the
+    requests read ahead (then the socket is not read), `MAX_UNSENT` bytes of answers (then no request starts), and the
     session timeout, within which a client must send something.
-5.  Requests are begun in turns, one of each client in rotation (`turns.py`).  No write is begun while a peer is slow to
-    read those before it (`links.py`).  No read is answered before the writes that it sees are on disk (`settle`).
+5.  Requests start in rotation, one of each client (`round_robin.py`).  No write starts while a peer is slow to read
+    earlier ones (`links.py`).  No read is answered before the writes that it sees are on disk (`flush_batch`).
 
 Example: `ruok` is answered with `imok`, whether the server is serving or not.
 
@@ -52,7 +52,7 @@ class _Request(NamedTuple):
     xid: int
     type: int
     record: bytes
-    came_at: float
+    received_at: float
 
 
 class ClientPort:
@@ -61,20 +61,20 @@ class ClientPort:
     def __init__(
         self,
         server: Server,
-        tell: Callable[[Event], None],
+        deliver: Callable[[Event], None],
         log: Callable[[str, str], None],
-        turns: RoundRobin,
+        scheduler: RoundRobin,
         may_write: Callable[[], bool],
-        settle: Callable[[], bool],
+        flush_batch: Callable[[], bool],
     ) -> None:
-        """`settle` puts on disk what is in the tree, and says whether it is there (rule 5)."""
+        """`flush_batch` syncs what is in the tree, and returns whether that succeeded (rule 5)."""
         self.server = server
         self.config: Config = server.config
-        self.tell = tell
+        self.deliver = deliver
         self.log = log
-        self.turns = turns
+        self.scheduler = scheduler
         self.may_write = may_write
-        self.settle = settle
+        self.flush_batch = flush_batch
         self.clients: Dict[ClientConnection, None] = {}
         self.sessions: Dict[int, ClientConnection] = {}
         self.traffic = Traffic()
@@ -101,16 +101,16 @@ class ClientPort:
         loop = asyncio.get_running_loop()
         now = loop.time()
         for client in [client for client in self.clients if client.deadline <= now]:
-            client.close("it said nothing for %g s" % client.patience_s)
+            client.close("it sent nothing for %g s" % client.timeout_s)
         self._sweeper = loop.call_later(0.25, self.sweep)
 
     def wake(self) -> None:
-        """Writes may be begun again."""
+        """Writes may start again."""
         for client in self.clients:
-            self.turns.ready(client)
+            self.scheduler.ready(client)
 
-    def follow_server(self) -> None:
-        """To be called after every step of the core: sessions end with the serving (rule 1)."""
+    def after_step(self) -> None:
+        """To be called after every step of the core: sessions end when it stops serving (rule 1)."""
         serving = self.server.serving
         if serving != self._was_serving:
             self._was_serving = serving
@@ -126,21 +126,21 @@ class ClientPort:
     def reply(self, reply: Reply) -> None:
         client = self.sessions.get(reply.session)
         if client is not None:
-            client.replied(reply)
+            client.on_reply(reply)
 
     def new_session(self) -> int:
         self._next_session += 1
         return self._next_session
 
 
-class _Farewell:
-    """Of a session whose connection is over; told in its turn, since the core may be in the middle of a step."""
+class _CloseSession:
+    """Closes the session of a lost connection.  It is scheduled, since the core may be in the middle of a step."""
 
     def __init__(self, client: ClientConnection) -> None:
         self.client = client
 
     def work(self) -> bool:
-        self.client.tell(0, packets.CLOSE_SESSION, b"")
+        self.client.submit(0, packets.CLOSE_SESSION, b"")
         return False
 
 
@@ -152,17 +152,17 @@ class ClientConnection(asyncio.Protocol):
         self.transport: Optional[asyncio.Transport] = None
         self.peer = self.host = "?"
         self.session = 0
-        self.patience_s = port.config.tick_ms * port.config.sync_limit / 1000
+        self.timeout_s = port.config.tick_ms * port.config.sync_limit / 1000
         self.deadline = 0.0
         self._buffer = bytearray()
         self._queue: Deque[_Request] = deque()
-        self._busy: Optional[_Request] = None
+        self._in_flight: Optional[_Request] = None
         self._requests = 0
         self._connecting = False
         """Its first frame has come."""
-        self._unread = False
+        self._writing_paused = False
         """It has not read its answers."""
-        self._over = False
+        self._closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -171,25 +171,25 @@ class ClientConnection(asyncio.Protocol):
         self.peer = "%s:%d" % name[:2] if name else "?"
         self.host = name[0] if name else ""
         self.port.clients[self] = None
-        self._heard()
+        self._extend_deadline()
         limit = self.port.config.max_client_connections
         if limit > 0 and sum(client.host == self.host for client in self.port.clients) > limit:
             self.close("there are %d clients at that address (maxClientCnxns)" % limit)
         elif len(self.port.clients) > MAX_CLIENTS:
             self.close("there are %d clients" % MAX_CLIENTS)
 
-    def _heard(self) -> None:
-        self.deadline = asyncio.get_running_loop().time() + self.patience_s
+    def _extend_deadline(self) -> None:
+        self.deadline = asyncio.get_running_loop().time() + self.timeout_s
 
     def pause_writing(self) -> None:
-        self._unread = True
+        self._writing_paused = True
 
     def resume_writing(self) -> None:
-        self._unread = False
-        self.port.turns.ready(self)
+        self._writing_paused = False
+        self.port.scheduler.ready(self)
 
     def statistics(self) -> str:
-        queued = len(self._queue) + (self._busy is not None)
+        queued = len(self._queue) + (self._in_flight is not None)
         interest, sent = (1 if self.session else 0), self._requests - queued
         return "/%s[%d](queued=%d,recved=%d,sent=%d)" % (self.peer, interest, queued, self._requests, sent)
 
@@ -198,9 +198,9 @@ class ClientConnection(asyncio.Protocol):
 
     def close(self, reason: str) -> None:
         """Closes at once; with a log line unless `reason` is empty."""
-        if self._over:
+        if self._closed:
             return
-        self._over = True
+        self._closed = True
         if reason:
             self.port.log("WARN", "closing client connection of %s: %s" % (self.peer, reason))
         self.port.clients.pop(self, None)
@@ -210,16 +210,16 @@ class ClientConnection(asyncio.Protocol):
         self.transport.abort()
 
     def _finish(self) -> None:
-        """Closes after what was written is flushed, or after `patience_s` whatever was not."""
-        self._over = True
+        """Closes after what was written is flushed, or after `timeout_s` whatever was not."""
+        self._closed = True
         self._end_session()
         self.port.clients.pop(self, None)
         assert self.transport is not None
         self.transport.close()
-        asyncio.get_running_loop().call_later(self.patience_s, self.transport.abort)
+        asyncio.get_running_loop().call_later(self.timeout_s, self.transport.abort)
 
     def data_received(self, data: bytes) -> None:
-        if self._over:
+        if self._closed:
             return
         self._buffer += data
         try:
@@ -232,7 +232,7 @@ class ClientConnection(asyncio.Protocol):
                     self.transport.write(text.encode())
                     self._finish()
                     return
-            self._frames()
+            self._parse_frames()
         except WireError as error:
             self.close(str(error))
 
@@ -240,13 +240,13 @@ class ClientConnection(asyncio.Protocol):
         clients = [client.statistics() for client in self.port.clients]
         text = four_letter_words.answer(word, self.port.server, self.port.traffic, clients)
         if word == "cede" and text == four_letter_words.CEDED:
-            self.port.tell(StepDown())
+            self.port.deliver(StepDown())
         return text
 
-    def _frames(self) -> None:
+    def _parse_frames(self) -> None:
         """Takes whole frames out of the buffer, as far as there is room for requests."""
         assert self.transport is not None
-        while not self._over and len(self._buffer) >= 4 and len(self._queue) < MAX_QUEUED:
+        while not self._closed and len(self._buffer) >= 4 and len(self._queue) < MAX_QUEUED:
             size = int.from_bytes(self._buffer[:4], "big", signed=True)
             if not 0 <= size <= MAX_FRAME:
                 raise WireError("frame length %d is not in 0 to %d" % (size, MAX_FRAME))
@@ -260,14 +260,14 @@ class ClientConnection(asyncio.Protocol):
                 self._connecting = True
                 self._queue.append(_Request(0, packets.CREATE_SESSION, frame, now))
                 continue
-            self._heard()
+            self._extend_deadline()
             self._requests += 1
             header, record = packets.decode_request_header(frame)
             self._queue.append(_Request(header.xid, header.type, record, now))
-        if self._over:
+        if self._closed:
             return
-        if self._can_begin():
-            self.port.turns.ready(self)
+        if self._can_start():
+            self.port.scheduler.ready(self)
         if len(self._queue) < MAX_QUEUED:
             self.transport.resume_reading()
         else:
@@ -285,93 +285,93 @@ class ClientConnection(asyncio.Protocol):
             return
         shortest_ms, longest_ms = self.port.config.session_timeouts
         timeout_ms = min(max(request.timeout_ms, shortest_ms), longest_ms)
-        self.patience_s = timeout_ms / 1000
+        self.timeout_s = timeout_ms / 1000
         self.session = self.port.new_session()
         self.port.sessions[self.session] = self
-        self._heard()
+        self._extend_deadline()
         # A real leader takes no write of a session that it did not make: a session is a transaction (rule 2).
-        self._busy = first
-        self.tell(0, packets.CREATE_SESSION, packets.encode_int32(timeout_ms))
+        self._in_flight = first
+        self.submit(0, packets.CREATE_SESSION, packets.encode_int32(timeout_ms))
 
     # ---- requests ------------------------------------------------------------------------------------------------
 
-    def _can_begin(self) -> bool:
-        if self._over or self._busy is not None or self._unread or not self._queue:
+    def _can_start(self) -> bool:
+        if self._closed or self._in_flight is not None or self._writing_paused or not self._queue:
             return False
         return self._queue[0].type not in _WRITES or self.port.may_write()
 
     def work(self) -> bool:
-        """Begins the oldest request; whether the next one can be begun now."""
-        if not self._can_begin():
+        """Start the oldest request.  Returns whether the next one can start now."""
+        if not self._can_start():
             return False
         try:
-            self._begin(self._queue.popleft())
-            self._frames()
+            self._start(self._queue.popleft())
+            self._parse_frames()
         except WireError as error:
             self.close(str(error))
-        return self._can_begin()
+        return self._can_start()
 
-    def _begin(self, request: _Request) -> None:
+    def _start(self, request: _Request) -> None:
         if not self.session:
             self._connect(request)
         elif request.type in (packets.CREATE, packets.CREATE2, packets.SYNC_OP):
-            self._busy = request
-            self._ask(request)
+            self._in_flight = request
+            self._submit_write(request)
         elif request.type == packets.CLOSE_SESSION:
-            self._busy = request
-            self.tell(request.xid, packets.CLOSE_SESSION, b"")
-        elif self.port.settle():
+            self._in_flight = request
+            self.submit(request.xid, packets.CLOSE_SESSION, b"")
+        elif self.port.flush_batch():
             self._answer(request, *self._read(request))
 
-    def _ask(self, request: _Request) -> None:
+    def _submit_write(self, request: _Request) -> None:
         """Hands a write, or a sync, to the core."""
         try:
             if request.type == packets.SYNC_OP:
                 packets.decode_path(request.record)
             elif packets.decode_create_request(request.record).flags != 0:
-                self.replied(Reply(self.session, request.xid, request.type, packets.UNIMPLEMENTED, 0, b""))
+                self.on_reply(Reply(self.session, request.xid, request.type, packets.UNIMPLEMENTED, 0, b""))
                 return
         except WireError:
-            self.replied(Reply(self.session, request.xid, request.type, packets.MARSHALLING_ERROR, 0, b""))
+            self.on_reply(Reply(self.session, request.xid, request.type, packets.MARSHALLING_ERROR, 0, b""))
             return
-        self.tell(request.xid, request.type, request.record)
+        self.submit(request.xid, request.type, request.record)
 
-    def tell(self, xid: int, kind: int, record: bytes) -> None:
-        self.port.tell(ClientRequest(self.session, xid, kind, record, time.time_ns() // 1_000_000))
+    def submit(self, xid: int, kind: int, record: bytes) -> None:
+        self.port.deliver(ClientRequest(self.session, xid, kind, record, time.time_ns() // 1_000_000))
 
     def _end_session(self) -> None:
         """The connection is over, and so is its session."""
-        self.port.turns.forget(self)
+        self.port.scheduler.forget(self)
         if self.port.sessions.pop(self.session, None) is not None and self.port.server.serving:
-            self.port.turns.ready(_Farewell(self))
+            self.port.scheduler.ready(_CloseSession(self))
 
-    def _created(self, request: _Request) -> None:
-        """The session is there: what the client asked for when it connected is answered now."""
+    def _on_session_created(self, request: _Request) -> None:
+        """The session exists now: answer the client's ConnectRequest."""
         connect = packets.decode_connect_request(request.record)
         read_only = None if connect.read_only is None else False
-        timeout_ms = round(self.patience_s * 1000)
+        timeout_ms = round(self.timeout_s * 1000)
         self._send(packets.encode_connect_response(timeout_ms, self.session, bytes(16), read_only))
 
-    def replied(self, reply: Reply) -> None:
-        request = self._busy
-        if self._over or request is None or (request.xid, request.type) != (reply.cxid, reply.type):
+    def on_reply(self, reply: Reply) -> None:
+        request = self._in_flight
+        if self._closed or request is None or (request.xid, request.type) != (reply.cxid, reply.type):
             return
         if reply.error == packets.CONNECTION_LOSS:
             self.close("")  # the outcome is unknown, and ZooKeeper has no other way to say so
             return
-        self._busy = None
+        self._in_flight = None
         if request.type == packets.CREATE_SESSION:
-            self._created(request)
+            self._on_session_created(request)
         elif request.type == packets.CLOSE_SESSION:
             self.port.sessions.pop(self.session, None)
-            self._answered(request, reply)
+            self._answer_write(request, reply)
             self._finish()
             return
         else:
-            self._answered(request, reply)
-        self.port.turns.ready(self)
+            self._answer_write(request, reply)
+        self.port.scheduler.ready(self)
 
-    def _answered(self, request: _Request, reply: Reply) -> None:
+    def _answer_write(self, request: _Request, reply: Reply) -> None:
         payload = reply.payload if reply.error == packets.OK else b""
         if reply.error == packets.OK and request.type == packets.SYNC_OP:
             payload = packets.encode_path(packets.decode_path(request.record))
@@ -408,13 +408,13 @@ class ClientConnection(asyncio.Protocol):
         return packets.encode_stat(packets.Stat(0, 0, 0, 0, 0, 0, 0, 0, len(data), len(self._children(path)), 0))
 
     def _answer(self, request: _Request, error: int, payload: bytes, zxid: Optional[int] = None) -> None:
-        self.port.traffic.latencies.add((asyncio.get_running_loop().time() - request.came_at) * 1000)
+        self.port.traffic.latencies.add((asyncio.get_running_loop().time() - request.received_at) * 1000)
         zxid = self.port.server.processed_zxid if zxid is None else zxid
         self._send(packets.encode_reply_header(request.xid, zxid, error) + payload)
 
     def _send(self, record: bytes) -> None:
         assert self.transport is not None
-        if self._over:
+        if self._closed:
             return
         self.port.traffic.sent += 1
         self.transport.write(jute.buffer(record))

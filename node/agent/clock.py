@@ -1,8 +1,8 @@
-"""The host's own monotonic clock, even in a process whose clock is bent by libfaketime.
+"""The host's own monotonic clock, even in a process whose clock is skewed by libfaketime.
 
-libfaketime (LD_PRELOAD) replaces `clock_gettime` for the process.  A server shall believe the bent clock; what it
-writes to its events file must carry the true one, or nobody could put the events of several hosts in order.  The C
-library's `syscall`, looked up in the library itself and not among the preloaded ones, asks the kernel past the
+libfaketime (LD_PRELOAD) replaces `clock_gettime` for the process.  A server has to use the skewed clock, but its
+events file must carry the true one, or the events of several hosts could not be ordered.  The C
+library's `syscall`, looked up in the library itself and not among the preloaded ones, bypasses the
 replacement.
 """
 
@@ -30,11 +30,11 @@ def _kernel_clock() -> Callable[[], int]:
     except (OSError, AttributeError):
         return time.monotonic_ns
     now = _Timespec()
-    where = ctypes.byref(now)
+    pointer = ctypes.byref(now)
     first, second = ctypes.c_long(number), ctypes.c_long(_CLOCK_MONOTONIC)
 
     def read() -> int:
-        if syscall(first, second, where) != 0:
+        if syscall(first, second, pointer) != 0:
             return time.monotonic_ns()
         return int(now.seconds) * 1_000_000_000 + int(now.nanoseconds)
 

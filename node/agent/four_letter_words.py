@@ -1,7 +1,7 @@
-"""Four-letter words: what a server says of itself in text, as ZooKeeper 3.8 prints it (protocol section 9).
+"""Four-letter words: a server's status as text, as ZooKeeper 3.8 prints it (protocol section 9).
 
 1.  `clck`, which ZooKeeper does not have, is the server's own view of time: {"monotonic_ns": ..., "wall_ns": ...}.
-2.  `cede`, which ZooKeeper does not have either, asks a leader to step down; the client port tells the core.
+2.  `cede`, which ZooKeeper does not have either, asks a leader to step down; the client port notifies the core.
 3.  What this server does not count (watches, sizes of proposals) is printed as ZooKeeper prints it before it has any.
 4.  A word outside the whitelist is refused, and so are `srvr`, `stat` and `mntr` while the server is not serving.
 
@@ -27,6 +27,33 @@ CEDED = "stepping down\n"
 NOT_SERVING = "This ZooKeeper instance is not currently serving requests\n"
 
 
+class Latencies:
+    """Latencies of requests, in milliseconds."""
+
+    def __init__(self) -> None:
+        self.count, self.sum_ms, self.min_ms, self.max_ms = 0, 0.0, 0.0, 0.0
+
+    def add(self, latency_ms: float) -> None:
+        self.min_ms = latency_ms if self.count == 0 else min(self.min_ms, latency_ms)
+        self.max_ms = max(self.max_ms, latency_ms)
+        self.sum_ms += latency_ms
+        self.count += 1
+
+    @property
+    def average_ms(self) -> float:
+        return self.sum_ms / self.count if self.count else 0.0
+
+
+class Traffic:
+    """Messages received and sent, and their latencies.  `led_since` is in seconds of the event loop's clock."""
+
+    def __init__(self) -> None:
+        self.received = 0
+        self.sent = 0
+        self.led_since: Optional[float] = None
+        self.latencies = Latencies()
+
+
 class Status(NamedTuple):
     """What the words print: the server, the counts of its client port, and a line for each client."""
 
@@ -38,14 +65,14 @@ class Status(NamedTuple):
 def answer(word: str, server: Server, traffic: Traffic, clients: List[str]) -> Optional[str]:
     """The text that answers `word`; None if it is no four-letter word."""
     words: Dict[str, Callable[[Status], str]] = {
-        "ruok": lambda shown: "imok",
-        "isro": lambda shown: "rw" if shown.server.serving else "null",
+        "ruok": lambda status: "imok",
+        "isro": lambda status: "rw" if status.server.serving else "null",
         "conf": conf,
         "srvr": srvr,
         "stat": stat,
         "mntr": mntr,
         "clck": clck,
-        "cede": lambda shown: CEDED if shown.server.role == LEADING else "not leading\n",
+        "cede": lambda status: CEDED if status.server.role == LEADING else "not leading\n",
     }
     if word not in words:
         return None
@@ -61,65 +88,65 @@ def mode(server: Server) -> str:
     return {LEADING: "leader", FOLLOWING: "follower"}.get(server.role, "observer")
 
 
-def srvr(shown: Status) -> str:
-    return "Zookeeper version: %s\n%s" % (VERSION, _statistics(shown))
+def srvr(status: Status) -> str:
+    return "Zookeeper version: %s\n%s" % (VERSION, _statistics(status))
 
 
-def stat(shown: Status) -> str:
-    lines = [" %s" % client for client in shown.clients]
-    return "Zookeeper version: %s\nClients:\n%s\n\n%s" % (VERSION, "\n".join(lines), _statistics(shown))
+def stat(status: Status) -> str:
+    lines = [" %s" % client for client in status.clients]
+    return "Zookeeper version: %s\nClients:\n%s\n\n%s" % (VERSION, "\n".join(lines), _statistics(status))
 
 
-def _statistics(shown: Status) -> str:
-    took = shown.traffic.latencies
+def _statistics(status: Status) -> str:
+    latencies = status.traffic.latencies
     lines = [
-        "Latency min/avg/max: %d/%.1f/%d" % (took.min_ms, took.average_ms, took.max_ms),
-        "Received: %d" % shown.traffic.received,
-        "Sent: %d" % shown.traffic.sent,
-        "Connections: %d" % len(shown.clients),
-        "Outstanding: %d" % shown.server.outstanding,
-        "Zxid: 0x%x" % shown.server.processed_zxid,
-        "Mode: %s" % mode(shown.server),
-        "Node count: %d" % len(shown.server.database.nodes),
+        "Latency min/avg/max: %d/%.1f/%d" % (latencies.min_ms, latencies.average_ms, latencies.max_ms),
+        "Received: %d" % status.traffic.received,
+        "Sent: %d" % status.traffic.sent,
+        "Connections: %d" % len(status.clients),
+        "Outstanding: %d" % status.server.outstanding,
+        "Zxid: 0x%x" % status.server.processed_zxid,
+        "Mode: %s" % mode(status.server),
+        "Node count: %d" % len(status.server.database.nodes),
     ]
-    if shown.server.role == LEADING:
+    if status.server.role == LEADING:
         lines.append("Proposal sizes last/min/max: -1/-1/-1")
     return "\n".join(lines) + "\n"
 
 
-def mntr(shown: Status) -> str:
-    server, nodes, took = shown.server, shown.server.database.nodes, shown.traffic.latencies
+def mntr(status: Status) -> str:
+    server, nodes, latencies = status.server, status.server.database.nodes, status.traffic.latencies
     values: List[Tuple[str, object]] = [
         ("version", VERSION),
-        ("server_state", mode(shown.server)),
+        ("server_state", mode(status.server)),
         ("peer_state", "%s - %s" % (STATE_NAMES[server.role].lower(), server.phase)),
-        ("quorum_size", len(shown.server.config.voters)),
-        ("avg_latency", "%.4f" % took.average_ms),
-        ("max_latency", int(took.max_ms)),
-        ("min_latency", int(took.min_ms)),
-        ("packets_received", shown.traffic.received),
-        ("packets_sent", shown.traffic.sent),
-        ("num_alive_connections", len(shown.clients)),
+        ("quorum_size", len(status.server.config.voters)),
+        ("avg_latency", "%.4f" % latencies.average_ms),
+        ("max_latency", int(latencies.max_ms)),
+        ("min_latency", int(latencies.min_ms)),
+        ("packets_received", status.traffic.received),
+        ("packets_sent", status.traffic.sent),
+        ("num_alive_connections", len(status.clients)),
         ("outstanding_requests", server.outstanding),
         ("znode_count", len(nodes)),
         ("watch_count", 0),
         ("ephemerals_count", 0),
         ("approximate_data_size", sum(len(path) + len(data) for path, data in nodes.items())),
     ]
-    if shown.traffic.led_since is not None:
+    if status.traffic.led_since is not None:
         values += [
             ("learners", len(server.learners)),
             ("synced_followers", server.synced_followers),
             ("synced_non_voting_followers", 0),
             ("synced_observers", server.synced_observers),
             ("pending_syncs", sum(waits_for != "synced" for waits_for in server.learners.values())),
-            ("leader_uptime", int((asyncio.get_running_loop().time() - shown.traffic.led_since) * 1000)),
+            ("leader_uptime", int((asyncio.get_running_loop().time() - status.traffic.led_since) * 1000)),
         ]
     return "".join("zk_%s\t%s\n" % pair for pair in values)
 
 
-def conf(shown: Status) -> str:
-    config = shown.server.config
+def conf(status: Status) -> str:
+    config = status.server.config
     me = config.member(config.sid)
     assert me is not None
     members = []
@@ -150,37 +177,5 @@ def conf(shown: Status) -> str:
     return "\n".join(lines)
 
 
-def clck(shown: Status) -> str:
+def clck(status: Status) -> str:
     return json.dumps({"monotonic_ns": time.monotonic_ns(), "wall_ns": time.time_ns()}) + "\n"
-
-
-# What a client port counts of its clients' requests, for the four-letter words to print.
-#
-# Example: `traffic.latencies.add(0.7)` after a request that took 0.7 ms; `mntr` then prints the new average.
-
-
-class Latencies:
-    """Latencies of requests, in milliseconds."""
-
-    def __init__(self) -> None:
-        self.count, self.sum_ms, self.min_ms, self.max_ms = 0, 0.0, 0.0, 0.0
-
-    def add(self, took_ms: float) -> None:
-        self.min_ms = took_ms if self.count == 0 else min(self.min_ms, took_ms)
-        self.max_ms = max(self.max_ms, took_ms)
-        self.sum_ms += took_ms
-        self.count += 1
-
-    @property
-    def average_ms(self) -> float:
-        return self.sum_ms / self.count if self.count else 0.0
-
-
-class Traffic:
-    """Messages received and sent, and their latencies.  `led_since` is in seconds of the event loop's clock."""
-
-    def __init__(self) -> None:
-        self.received = 0
-        self.sent = 0
-        self.led_since: Optional[float] = None
-        self.latencies = Latencies()

@@ -1,4 +1,4 @@
-"""A server's journal: every input of its core, from which all that the core did can be repeated exactly.
+"""A server's journal: every input of its core, from which all that the core did can be replayed exactly.
 
 A journal is JSON Lines.  Every line begins with a CRC that covers all before it too, so that a changed, lost or swapped
 line is noticed:
@@ -17,11 +17,11 @@ itself, stands in a journal's first line only: what a later start found follows 
 which those of the last line may have been performed in part.  A line that is `behind` was written while the appends of
 transactions in the lines before it still waited for the sync that they share (group commit, `agent.py`).
 
-Crash rules.  A line is written, with its newline, before any of its effects is let go; it is handed to the operating
+Crash rules.  A line is written, with its newline, before any of its effects is performed; it is handed to the operating
 system, not synced, so it outlives the process (kill -9) but perhaps not its host.  A last line without newline is cut
-off: none of its effects was let go.  A server that starts again appends to the same file, and the chain goes on.
+off: none of its effects was performed.  A server that starts again appends to the same file, and the chain goes on.
 
-    for entry, effects in repeat(read("journal")): ...
+    for entry, effects in replay(read("journal")): ...
 """
 
 from __future__ import annotations
@@ -49,15 +49,15 @@ _CRC_END = len('{"crc":"01234567",')
 
 
 class JournalError(Exception):
-    """The journal is not what was written, or does not repeat: what is wrong, and `where` (file and line) if known."""
+    """The journal is not what was written, or does not replay: what is wrong, and `where` (file and line) if known."""
 
-    def __init__(self, what: str, where: str = "") -> None:
-        super().__init__("%s: %s" % (where, what) if where else what)
+    def __init__(self, problem: str, where: str = "") -> None:
+        super().__init__("%s: %s" % (where, problem) if where else problem)
         self.where = where
 
 
 class Start(NamedTuple):
-    """The server process began.  `durable` is None where it follows from the entries before."""
+    """The server process started.  `durable` is None where it follows from the entries before."""
 
     now: int
     config: Config
@@ -69,7 +69,7 @@ class Start(NamedTuple):
 
 
 class JournalStep(NamedTuple):
-    """The core was told `event`.  `behind`: appends before it were not performed yet."""
+    """The core received `event`.  `behind`: appends before it were not performed yet."""
 
     now: int
     event: Event
@@ -116,12 +116,12 @@ def _representation(value: object) -> Iterator[bytes]:
 def _representation_of_bytes(value: bytes) -> Iterator[bytes]:
     """Each piece is represented with as many quotation marks behind it as make Python quote it as it does the whole."""
     single, double = b"'" in value, b'"' in value
-    marks = b"'\"" if single and double else b"'" if single else b""
+    quotes = b"'\"" if single and double else b"'" if single else b""
     quote = b'"' if single and not double else b"'"
     yield b"b" + quote
     for at in range(0, len(value), _PIECE):
-        text = repr(value[at : at + _PIECE] + marks).encode()
-        yield text[2 : len(text) - 1 - (3 if single and double else len(marks))]
+        text = repr(value[at : at + _PIECE] + quotes).encode()
+        yield text[2 : len(text) - 1 - (3 if single and double else len(quotes))]
     yield quote
 
 
@@ -162,8 +162,8 @@ class Journal:
         self._empty = False
 
     def step(self, now: int, event: Event, effects: List[Effect], behind: bool = False) -> None:
-        more = {"behind": True} if behind else {}
-        self._write({"event": _encode(event), "now": now, "effects": digest(effects), **more})
+        extra = {"behind": True} if behind else {}
+        self._write({"event": _encode(event), "now": now, "effects": digest(effects), **extra})
 
     def close(self) -> None:
         os.close(self._fd)
@@ -199,13 +199,13 @@ def _last_line(fd: int) -> Tuple[int, str]:
 
 
 def read(path: str, note: Callable[[str], None] = lambda text: None) -> Iterator[Entry]:
-    """The entries, one at a time; `note` is told of a cut last line.  `JournalError` at the first changed byte."""
+    """The entries.  Raises `JournalError` at the first changed byte, and calls `note` if the last line is cut."""
     crc = "00000000"
     with open(path, "rb") as file:
         for number, line in enumerate(file, 1):
             where = "%s:%d" % (path, number)
             if not line.endswith(b"\n"):
-                note("%s: the last line is cut; its effects were never let go" % where)
+                note("%s: the last line is cut; its effects were never performed" % where)
                 return
             text = line[_CRC_END:-1].decode("ascii", "replace")
             crc = _chain(crc, text) if text.isascii() else ""
@@ -230,17 +230,17 @@ def _entry(body: Dict[str, Any]) -> Entry:
     return Start(body["now"], config, durable, start["disk"], start["bug"], start["code"], body["effects"])
 
 
-# ---- repeating ---------------------------------------------------------------------------------------------------
+# ---- replaying ---------------------------------------------------------------------------------------------------
 
 
 def replay(
-    entries: Iterable[Entry], begun: Callable[[Any], None] = lambda server: None
+    entries: Iterable[Entry], on_start: Callable[[Any], None] = lambda server: None
 ) -> Iterator[Tuple[Entry, List[Effect]]]:
     """Feeds the entries to a fresh core, and gives each with what the core answers now.
 
-    `begun` is handed each `Server` that a start makes, to be looked at.  The caller compares `digest(effects)` with
+    `on_start` receives each `Server` that a start creates, for inspection.  The caller compares `digest(effects)` with
     `entry.effects`.  `JournalError` where a start found on its disk what does not follow from the entries before it:
-    the journal was lost with its host, or another hand changed the disk.
+    the journal was lost with its host, or something else changed the disk.
     """
     disk: Optional[Disk] = None
     pending: List[Effect] = []  # storage effects, in order, of which a crash may have cut off the last
@@ -249,7 +249,7 @@ def replay(
         if isinstance(entry, Start):
             disk, durable = _disk_at_start(entry, disk, pending)
             server = (bugs.load(entry.bug) if entry.bug else Server)(entry.config, durable)
-            begun(server)
+            on_start(server)
             effects = server.start(entry.now)
         elif server is None:
             raise JournalError("the first entry is not a start")
@@ -279,14 +279,14 @@ def _disk_at_start(start: Start, disk: Optional[Disk], pending: List[Effect]) ->
         return Disk(start.durable), start.durable
     if disk is None:
         raise JournalError("the first start does not say what was on the disk")
-    left = list(pending)
+    candidates = list(pending)
     pending.clear()
-    for count in range(len(left), -1, -1):  # a server that ends between two turns has performed all
-        found = disk.copy()
-        for effect in left[:count]:
-            found.perform(effect)  # type: ignore[arg-type]
+    for count in range(len(candidates), -1, -1):  # a server that ends between two time slices has performed all
+        candidate = disk.copy()
+        for effect in candidates[:count]:
+            candidate.perform(effect)  # type: ignore[arg-type]
         try:
-            durable = found.load()
+            durable = candidate.load()
         except StorageError:
             continue  # the server could not have started from here: another prefix must explain it
         if digest(durable) == start.disk:

@@ -1,34 +1,31 @@
-"""The TCP connections of a server: listening, dialling, and what bad bytes and stalled peers may do, which is nothing.
+"""The TCP connections of a server: listening, dialing, and protection against bad bytes and stalled peers.
 
 Rules:
 
-1.  A connection that somebody dialled exists for the core (`Accepted`) from its first whole message on.  One that
-    sends none within tickTime x syncLimit is closed; the core never hears of it.
-2.  Bytes that are no message (`WireError`), and a message that is not complete tickTime x syncLimit after its first
-    byte, close that connection with one log line, and disturb nothing else.  A snapshot may take longer as long as it
-    moves.
-3.  Everything has a bound: `MAX_ACCEPTED` connections of each port (a newcomer over it displaces the oldest one that
-    has said nothing yet; if all have, it is closed), the bytes that wait to be sent on a connection (`MAX_UNSENT`, and
-    a snapshot's length on top), the time a hung-up connection may take to be flushed.  What arrives is told in turns
-    (`turns.py`), and a connection is not read while something that it said waits to be told.
-4.  What is sent is handed to the kernel at once, in order.  A `HangUp` flushes; nothing is told about it later.
-5.  A peer that reads slowly holds up those who cause what it has to read: while more than `SLOW_FROM` bytes wait for
-    it, no request of a client is begun, ours or one that a learner forwards.  So 20 values of 1 MB do not cost a
-    follower its place.  But it may not hold up the ensemble: the others wait half of tickTime x syncLimit at the
-    longest, so that what comes after a request, such as an acknowledgement, still comes in time.  They wait for it
-    again only when it has caught up.  One that reads nothing at all for as long is lost.
-6.  Of a notification's configuration, which nobody here looks at, no more than `MAX_CONFIG` characters are told: the
-    journal keeps what is told, and a frame may bring 500 kB.  It is cut, not refused: ZooKeeper takes frames of up to
-    512 kB, and an ensemble may have a configuration of any length.  A replay needs what the core was told, and that
-    is what is cut.
+1.  The core learns of an inbound connection (`Accepted`) with its first whole message.  A connection that sends none
+    within tickTime x syncLimit is closed, and the core never sees it.
+2.  Malformed bytes (`WireError`), or a message that is still incomplete tickTime x syncLimit after its first byte,
+    close that connection with one log line, and disturb nothing else.  A snapshot may take longer while it progresses.
+3.  Everything has a bound: `MAX_ACCEPTED` connections per port (a new one displaces the oldest that has sent nothing,
+    or is closed if there is none), the unsent bytes of a connection (`MAX_UNSENT`, plus a snapshot's length), and the
+    time to flush a connection after a hang-up.  Messages are delivered to the core in rotation (`round_robin.py`), and
+    a connection is not read while one of its messages awaits delivery.
+4.  Messages are handed to the kernel at once, in order.  A `HangUp` flushes, and no event follows it.
+5.  Backpressure.  While more than `SLOW_FROM` bytes wait for a peer, no client request is started, whether ours or
+    forwarded by a learner.  So 20 values of 1 MB do not disconnect a follower.  But a slow peer may not stall the
+    ensemble: requests wait at most half of tickTime x syncLimit, so that what follows them, such as an acknowledgement,
+    still arrives in time.  They wait for that peer again only after it has caught up.  A peer that reads nothing at
+    all for that long is disconnected.
+6.  A notification's configuration is unused here, and is cut to `MAX_CONFIG` characters before delivery: the journal
+    stores what is delivered, and a frame may hold 500 kB.  It is not refused, since ZooKeeper accepts frames of up to
+    512 kB, and an ensemble may have a configuration of any length.
 7.  After a partition the kernel's own retries come ever later (a SYN after 1, 3, 7 s; data after up to two minutes).
-    So a dial sends a fresh SYN to each address of the name every `max(1 s, tickTime)` as long as it lasts, and an
-    election connection on which something stays unacknowledged for tickTime x syncLimit is lost (TCP_USER_TIMEOUT),
-    and will be dialled again.
-8.  A learner outside the configuration may ask for a snapshot, which costs the one thread some 25 ms a megabyte, and
-    may ask a hundred times.  So such learners are told of only while this server serves, and what their ACKEPOCHs
-    cause takes a tenth of the time at most: after each, the next one waits `STRANGERS_REST` times as long as it took.
-9.  Nobody is accepted before both ports are listened on: that may take as long as the own name is unknown.
+    So a dial sends a fresh SYN to each address of the name every `max(1 s, tickTime)` as long as it lasts.  An election
+    connection on which data stays unacknowledged for tickTime x syncLimit is lost (TCP_USER_TIMEOUT), and is redialed.
+8.  A learner outside the configuration (an unknown peer) may ask for a snapshot, which costs the one thread some 25 ms
+    a megabyte, and may ask a hundred times.  So the core sees such learners only while it serves, and their ACKEPOCHs
+    get a tenth of the time at most: after each, the next waits `UNKNOWN_PEER_BACKOFF` times as long as it took.
+9.  No connection is accepted before both ports are bound, which lasts as long as our own name does not resolve.
 """
 
 from __future__ import annotations
@@ -63,37 +60,37 @@ MAX_ACCEPTED = 256
 SLOW_FROM = 4 * 1024 * 1024
 MAX_UNSENT = 64 * 1024 * 1024
 MAX_CONFIG = 1024
-STRANGERS_WAIT_S = 0.25
-STRANGERS_REST = 9
-COMPLAINT_S = 30.0
+UNKNOWN_PEER_WAIT_S = 0.25
+UNKNOWN_PEER_BACKOFF = 9
+DIAL_WARNING_INTERVAL_S = 30.0
 """Seconds between two log lines about dials of one server."""
 
 
 class Links:
-    """All connections of the election port and the quorum port, for the core behind `tell`."""
+    """All connections of the election port and the quorum port, for the core behind `deliver`."""
 
     def __init__(
         self,
         config: Config,
-        tell: Callable[[Event], None],
+        deliver: Callable[[Event], None],
         log: Callable[[str, str], None],
-        turns: Optional[RoundRobin] = None,
-        relieved: Callable[[], None] = lambda: None,
+        scheduler: Optional[RoundRobin] = None,
+        on_relief: Callable[[], None] = lambda: None,
         serving: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`relieved` is called when requests may be begun again (rule 5); `serving` is asked for rule 8."""
-        self.tell = tell
+        """`on_relief` is called when requests may start again (rule 5); `serving` is asked for rule 8."""
+        self.deliver = deliver
         self.log = log
-        self.turns = turns or RoundRobin()
+        self.scheduler = scheduler or RoundRobin()
         self.slow: Dict[Link, None] = {}
         """Peers that requests wait for (rule 5)."""
         self.watched: Dict[Link, float] = {}
-        """Those and others that have much to read, and when to look at them, in seconds of the event loop's clock."""
-        self._relieved = relieved
+        """Those and other peers with a backlog, and when to check them, in seconds of the event loop's clock."""
+        self._on_relief = on_relief
         self.serving = serving
-        self.strangers_from = 0.0
-        """When the next stranger may be synchronised, in seconds of the event loop's clock (rule 8)."""
-        self.patience_s = config.tick_ms * config.sync_limit / 1000
+        self.next_unknown_sync_at = 0.0
+        """When the next unknown peer may be synchronized, in seconds of the event loop's clock (rule 8)."""
+        self.timeout_s = config.tick_ms * config.sync_limit / 1000
         self.attempt_s = max(1.0, config.tick_ms / 1000)
         self.conns: Dict[int, Link] = {}
         """Connections that the core knows, by id."""
@@ -106,7 +103,7 @@ class Links:
         self._resolver = addresses.Resolver(
             address for member in config.members for address in (member.election_address, member.quorum_address)
         )
-        self._complained: Dict[Tuple[int, str], float] = {}
+        self._dial_warned_at: Dict[Tuple[int, str], float] = {}
         """When the log last had a line about dials of a server, by sid and port."""
         self._listeners: List[asyncio.AbstractServer] = []
         self._sweeper: Optional[asyncio.TimerHandle] = None
@@ -139,32 +136,32 @@ class Links:
         loop = asyncio.get_running_loop()
         now = loop.time()
         for link in [link for link in self.all if link.deadline is not None and link.deadline <= now]:
-            link.overdue()
+            link.on_deadline()
         for link in [link for link, due in self.watched.items() if due <= now]:
-            link.look_again()
-        self._sweeper = loop.call_later(min(self.patience_s / 8, 1.0), self.sweep)
+            link.check_progress()
+        self._sweeper = loop.call_later(min(self.timeout_s / 8, 1.0), self.sweep)
 
     def wait_for(self, link: Link) -> None:
         self.slow[link] = None
-        self.look_later(link)
+        self.check_later(link)
 
-    def look_later(self, link: Link) -> None:
-        self.watched[link] = asyncio.get_running_loop().time() + self.patience_s / 2
+    def check_later(self, link: Link) -> None:
+        self.watched[link] = asyncio.get_running_loop().time() + self.timeout_s / 2
 
     def forget(self, link: Link) -> None:
-        """It has read, or is over."""
+        """The peer has caught up, or is gone."""
         self.watched.pop(link, None)
         self.relieve(link)
 
     def relieve(self, link: Link) -> None:
-        """`link` is not waited for any more."""
+        """Stop waiting for `link`."""
         if link in self.slow:
             del self.slow[link]
             if self.slow:
                 return
             for waiting in self.all:
-                self.turns.ready(waiting)
-            self._relieved()
+                self.scheduler.ready(waiting)
+            self._on_relief()
 
     # ---- effects -------------------------------------------------------------------------------------------------
 
@@ -201,8 +198,8 @@ class Links:
                 reason = addresses.reason(error)
         if link.transport is None and self.dials.pop(dial.conn, None) is not None:
             problem = "cannot connect to server %d at %s:%d: %s" % (dial.sid, host, port, reason)
-            self._complain(dial, problem)
-            self.tell(Lost(dial.conn, problem))
+            self._warn_about_dial(dial, problem)
+            self.deliver(Lost(dial.conn, problem))
 
     async def _connect(self, link: Link, dial: Dial, attempt_s: float) -> None:
         resolved = await self._resolver.resolve(dial.address)
@@ -211,36 +208,36 @@ class Links:
         if peer != resolved[0].host:
             others = ", ".join(to.host for to in resolved if to.host != peer)
             text = "connected to server %d at %s, another address of %s; the others are %s"
-            self._complain(dial, text % (dial.sid, peer, dial.address[0], others))
+            self._warn_about_dial(dial, text % (dial.sid, peer, dial.address[0], others))
         await asyncio.get_running_loop().create_connection(lambda: link, sock=sock)
 
-    def _complain(self, dial: Dial, text: str) -> None:
+    def _warn_about_dial(self, dial: Dial, text: str) -> None:
         """Logs a line about dials of a server, unless the last one was just now."""
         now, key = asyncio.get_running_loop().time(), (dial.sid, dial.port)
-        if now - self._complained.get(key, -COMPLAINT_S) < COMPLAINT_S:
+        if now - self._dial_warned_at.get(key, -DIAL_WARNING_INTERVAL_S) < DIAL_WARNING_INTERVAL_S:
             return
-        if len(self._complained) >= MAX_ACCEPTED:  # servers that nobody configured may name themselves
-            self._complained.clear()
-        self._complained[key] = now
+        if len(self._dial_warned_at) >= MAX_ACCEPTED:  # servers that nobody configured may name themselves
+            self._dial_warned_at.clear()
+        self._dial_warned_at[key] = now
         self.log("WARN", text)
 
-    # ---- what links tell -----------------------------------------------------------------------------------------
+    # ---- called by links -----------------------------------------------------------------------------------------
 
     def admit(self, newcomer: Link) -> bool:
-        """Rule 3: is there room on its port, or somebody silent to put out?"""
-        accepted = [link for link in self.all if link.port == newcomer.port and not link.dialled]
+        """Rule 3: is there room on its port, or a silent connection to displace?"""
+        accepted = [link for link in self.all if link.port == newcomer.port and not link.dialed]
         if len(accepted) < MAX_ACCEPTED:
             return True
         silent = next((link for link in accepted if link.conn is None), None)
         if silent is not None:
-            silent.fail("too many connections, and it has said nothing yet")
+            silent.fail("too many connections, and it has sent nothing yet")
         return silent is not None
 
-    def rest(self, took_s: float) -> None:
-        """A stranger was synchronised, and it took so long (rule 8)."""
-        self.strangers_from = asyncio.get_running_loop().time() + STRANGERS_REST * took_s
+    def throttle_unknown_peers(self, elapsed_s: float) -> None:
+        """Synchronizing an unknown peer took `elapsed_s`: delay the next one (rule 8)."""
+        self.next_unknown_sync_at = asyncio.get_running_loop().time() + UNKNOWN_PEER_BACKOFF * elapsed_s
 
-    def is_stranger(self, first: Message) -> bool:
+    def is_unknown_peer(self, first: Message) -> bool:
         """Is this the first packet of a learner outside the configuration?  The core refuses what is neither."""
         if not isinstance(first, QuorumPacket) or first.type not in (FOLLOWERINFO, OBSERVERINFO):
             return False
@@ -267,30 +264,30 @@ class Link(asyncio.Protocol):
         self.links = links
         self.port = port
         self.conn = conn
-        self.dialled = conn is not None
+        self.dialed = conn is not None
         self.decoder: Union[ElectionDecoder, QuorumDecoder]
         if port == ELECTION:
-            self.decoder = ElectionDecoder(expect_initial=not self.dialled)
+            self.decoder = ElectionDecoder(expect_initial=not self.dialed)
         else:
-            self.decoder = QuorumDecoder(expect_snapshot=self.dialled)
+            self.decoder = QuorumDecoder(expect_snapshot=self.dialed)
         self.transport: Optional[asyncio.Transport] = None
         self.peer = "?"
         self.deadline: Optional[float] = None
-        self.over = False
-        """Nothing is told about it any more."""
+        self.closed = False
+        """The core gets no more events for it."""
         self._snapshots = 0
         """Bytes of snapshots that may wait to be sent on top of the bounds."""
         self._written = 0
-        """Bytes that were ever to be sent."""
-        self._taken: Optional[int] = None
-        """Those that were out when others began to wait for this peer; None once it has read again."""
-        self._stranger = False
+        """Total bytes written to the transport."""
+        self._sent_at_last_check: Optional[int] = None
+        """Total bytes sent when this slow peer was last checked; None once it has caught up."""
+        self._is_unknown_peer = False
         """A learner outside the configuration (rule 8)."""
-        self._alarm: Optional[asyncio.TimerHandle] = None
-        """Wakes a stranger that waits."""
-        self._heard: Deque[Message] = deque()
-        self._end_reason: Optional[str] = None
-        """Why it ended, while what was heard before waits to be told."""
+        self._wake_timer: Optional[asyncio.TimerHandle] = None
+        """Wakes a throttled unknown peer."""
+        self._inbox: Deque[Message] = deque()
+        self._close_reason: Optional[str] = None
+        """Why it closed, while earlier messages still await delivery."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -300,133 +297,138 @@ class Link(asyncio.Protocol):
         sock: socket.socket = self.transport.get_extra_info("socket")
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self.port == ELECTION:
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(self.links.patience_s * 1000))
-        if self.dialled:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(self.links.timeout_s * 1000))
+        if self.dialed:
             assert self.conn is not None
-            if self.links.dials.pop(self.conn, None) is None:  # hung up while it was being dialled
-                self.over = True
+            if self.links.dials.pop(self.conn, None) is None:  # hung up while it was being dialed
+                self.closed = True
                 self.transport.abort()
                 return
             self.links.all[self] = None
             self.links.conns[self.conn] = self
-            self.links.tell(Connected(self.conn))
+            self.links.deliver(Connected(self.conn))
             return
         if not self.links.accepting:
-            self.over = True
+            self.closed = True
             self.transport.abort()
             return
-        self.deadline = asyncio.get_running_loop().time() + self.links.patience_s
+        self.deadline = asyncio.get_running_loop().time() + self.links.timeout_s
         if self.links.admit(self):
             self.links.all[self] = None
         else:
             self.fail("too many connections on the %s port" % self.port)
 
     def data_received(self, data: bytes) -> None:
-        if self.over:
+        if self.closed:
             return
         try:
             messages = self.decoder.feed(data)
         except WireError as error:
             self.fail(str(error))
             return
-        self._expect(bool(messages))
+        self._update_deadline(bool(messages))
         if messages:
             if self.conn is None:
-                self._stranger = self.links.is_stranger(messages[0])
-            self._heard.extend(messages)
+                self._is_unknown_peer = self.links.is_unknown_peer(messages[0])
+            self._inbox.extend(messages)
             assert self.transport is not None
             self.transport.pause_reading()
-            self.links.turns.ready(self)
+            self.links.scheduler.ready(self)
 
     @property
-    def waits(self) -> bool:
-        """What it said next may not be told yet (rules 5 and 8)."""
-        head = self._heard[0] if self._heard else None
+    def is_blocked(self) -> bool:
+        """Whether its next message has to wait (rules 5 and 8)."""
+        head = self._inbox[0] if self._inbox else None
         if isinstance(head, QuorumPacket) and head.type == REQUEST and self.links.slow:
             return True
-        return self._waits_s() > 0
+        return self._throttle_s() > 0
 
-    def _waits_s(self) -> float:
-        """How long a stranger waits at least (rule 8), in seconds."""
-        head = self._heard[0] if self._heard and self._stranger else None
+    def _throttle_s(self) -> float:
+        """How long an unknown peer has to wait at least (rule 8), in seconds."""
+        head = self._inbox[0] if self._inbox and self._is_unknown_peer else None
         if head is None:
             return 0.0
         if self.conn is None and not self.links.serving():
-            return STRANGERS_WAIT_S
+            return UNKNOWN_PEER_WAIT_S
         is_ack = isinstance(head, QuorumPacket) and head.type == ACKEPOCH
-        return self.links.strangers_from - asyncio.get_running_loop().time() if is_ack else 0.0
+        return self.links.next_unknown_sync_at - asyncio.get_running_loop().time() if is_ack else 0.0
 
     def work(self) -> bool:
-        """Tells one message; whether another one can be told now."""
-        if self.over or not self._heard:
+        """Deliver one message.  Returns whether another can be delivered now."""
+        if self.closed or not self._inbox:
             return False
-        if self.waits:
-            wait_s = self._waits_s()
-            if self._alarm is not None:
-                self._alarm.cancel()
-            if wait_s > 0:  # whoever waits for a slow peer is woken by it
-                self._alarm = asyncio.get_running_loop().call_later(wait_s, self.links.turns.ready, self)
+        if self.is_blocked:
+            self._wake_later()
             return False
-        message = self._heard.popleft()
+        self._deliver(self._inbox.popleft())
+        if self.closed:
+            return False
+        if self._inbox:
+            return True
+        if self._close_reason is not None:
+            self._report_lost(self._close_reason)
+        else:
+            assert self.transport is not None
+            self.transport.resume_reading()
+            self._update_deadline(True)
+        return False
+
+    def _wake_later(self) -> None:
+        wait_s = self._throttle_s()
+        if self._wake_timer is not None:
+            self._wake_timer.cancel()
+        if wait_s > 0:  # otherwise it waits for a slow peer, and `Links.relieve` wakes it
+            self._wake_timer = asyncio.get_running_loop().call_later(wait_s, self.links.scheduler.ready, self)
+
+    def _deliver(self, message: Message) -> None:
         if isinstance(message, Notification):
             message = _shortened(message)
         if self.conn is None:
             self.conn = self.links.new_conn()
             self.links.conns[self.conn] = self
-            self.links.tell(Accepted(self.conn, self.port))
-        began = time.monotonic()
-        if not self.over:
-            self.links.tell(Received(self.conn, message))
-        if self._stranger and isinstance(message, QuorumPacket) and message.type == ACKEPOCH:
-            self.links.rest(time.monotonic() - began)
-        if self.over:
-            return False
-        if self._heard:
-            return True
-        if self._end_reason is not None:
-            self._end(self._end_reason)
-        else:
-            assert self.transport is not None
-            self.transport.resume_reading()
-            self._expect(True)
-        return False
+            self.links.deliver(Accepted(self.conn, self.port))
+        started_at = time.monotonic()
+        if not self.closed:
+            self.links.deliver(Received(self.conn, message))
+        if self._is_unknown_peer and isinstance(message, QuorumPacket) and message.type == ACKEPOCH:
+            self.links.throttle_unknown_peers(time.monotonic() - started_at)
 
-    def _expect(self, progress: bool) -> None:
-        """Sets the deadline of what the peer owes us (rule 2)."""
+    def _update_deadline(self, progress: bool) -> None:
+        """Set the deadline for the rest of a message (rule 2)."""
         if self.conn is None and not progress:
             return  # its first message is due since it connected
         if not self.decoder.partial:
             self.deadline = None
-        elif progress or self.deadline is None or (self.dialled and self.port == QUORUM):
-            self.deadline = asyncio.get_running_loop().time() + self.links.patience_s
+        elif progress or self.deadline is None or (self.dialed and self.port == QUORUM):
+            self.deadline = asyncio.get_running_loop().time() + self.links.timeout_s
 
-    def overdue(self) -> None:
-        if self.over:
+    def on_deadline(self) -> None:
+        if self.closed:
             assert self.transport is not None
             self.transport.abort()
             self.links.all.pop(self, None)
-        elif self._heard:
-            self._expect(True)  # it is we who are late: we have not read on
+        elif self._inbox:
+            self._update_deadline(True)  # the delay is ours: we paused reading
         elif self.conn is None:
-            self.fail("no whole first message within %g s" % self.links.patience_s)
+            self.fail("no whole first message within %g s" % self.links.timeout_s)
         else:
-            self.fail("half a message, and not its end within %g s" % self.links.patience_s)
+            self.fail("half a message, and not its end within %g s" % self.links.timeout_s)
 
     def connection_lost(self, exc: Optional[Exception]) -> None:
         self.links.all.pop(self, None)
         self.links.forget(self)
-        if self.over:
+        if self.closed:
             return
         if self.decoder.buffered:
             self.fail("it was closed in the middle of a message")
-        elif self._heard:
-            self._end_reason = "closed by the peer" if exc is None else str(exc)
+        elif self._inbox:
+            self._close_reason = "closed by the peer" if exc is None else str(exc)
         else:
-            self._end("closed by the peer" if exc is None else str(exc))
+            self._report_lost("closed by the peer" if exc is None else str(exc))
 
     def send(self, effect: Send) -> None:
         assert self.transport is not None
-        if self.over:
+        if self.closed:
             return
         unsent = self.transport.get_write_buffer_size()
         if unsent == 0:
@@ -440,23 +442,23 @@ class Link(asyncio.Protocol):
         self.transport.write(data)
         self._written += len(data)
         unsent = self.transport.get_write_buffer_size()
-        if self._taken is None and unsent > SLOW_FROM + self._snapshots:
-            self._taken = self._written - unsent
+        if self._sent_at_last_check is None and unsent > SLOW_FROM + self._snapshots:
+            self._sent_at_last_check = self._written - unsent
             self.links.wait_for(self)
 
-    def look_again(self) -> None:
-        """Others have waited for it long enough (rule 5)."""
+    def check_progress(self) -> None:
+        """Requests have waited long enough for this peer (rule 5)."""
         assert self.transport is not None
         unsent = self.transport.get_write_buffer_size()
-        if self._written - unsent == self._taken:
+        if self._written - unsent == self._sent_at_last_check:
             self.fail("%d bytes wait to be sent, it does not read" % unsent)
             return
-        self._taken = self._written - unsent
-        self.links.look_later(self)
+        self._sent_at_last_check = self._written - unsent
+        self.links.check_later(self)
         self.links.relieve(self)
 
     def resume_writing(self) -> None:
-        self._snapshots, self._taken = 0, None
+        self._snapshots, self._sent_at_last_check = 0, None
         self.links.forget(self)
 
     def fail(self, reason: str) -> None:
@@ -465,22 +467,22 @@ class Link(asyncio.Protocol):
         self.links.log("WARN", "closing %s connection of %s: %s" % (self.port, self.peer, reason))
         self.links.all.pop(self, None)
         self.transport.abort()
-        self._heard.clear()
-        self._end(reason)
+        self._inbox.clear()
+        self._report_lost(reason)
 
     def hang_up(self) -> None:
         """Closes once what was sent is flushed, or when that takes too long."""
         assert self.transport is not None
-        self.over = True
-        self._heard.clear()
+        self.closed = True
+        self._inbox.clear()
         self.links.forget(self)
         if self.conn is not None:
             self.links.conns.pop(self.conn, None)
-        self.deadline = asyncio.get_running_loop().time() + self.links.patience_s
+        self.deadline = asyncio.get_running_loop().time() + self.links.timeout_s
         self.transport.close()
 
-    def _end(self, reason: str) -> None:
-        self.over = True
+    def _report_lost(self, reason: str) -> None:
+        self.closed = True
         self.links.forget(self)
         if self.conn is not None and self.links.conns.pop(self.conn, None) is not None:
-            self.links.tell(Lost(self.conn, reason))
+            self.links.deliver(Lost(self.conn, reason))

@@ -1,9 +1,9 @@
-"""A log that strangers cannot fill: lines have a budget, and what is over it is counted.
+"""A log that peers and clients cannot flood: lines have a budget, and those over it are only counted.
 
-The first `BURST` lines of each level in each `WINDOW_S` are written.  The others are counted, and the count is written
-when the next window begins.  A line has at most `MAX_LENGTH` characters, without control characters, whatever name or
-text it quotes.  So strangers can add 12 kB of each level to the log in ten seconds, whatever they do, and what they do
-at one level hides nothing of another.  The agent's own lines, such as those about its states, have no budget.
+The first `BURST` lines of each level in each `WINDOW_S` are written.  The count of the others is written when the next
+window starts.  A line has at most `MAX_LENGTH` characters and no control characters, whatever it quotes.  So an
+attacker can add 12 kB per level in ten seconds, and a flood at one level hides nothing at another.  The agent's own
+lines, such as those about its states, have no budget.
 
 Example, with 200 bad connections in a second:
 
@@ -32,18 +32,18 @@ class RateLimitedLog:
         """Lines of each level in this window."""
 
     def log(self, level: str, text: str) -> None:
-        self.tell_left_out()
+        self.flush()
         count = self._counts[level] = self._counts.get(level, 0) + 1
         if count <= BURST:
-            shown = text if text.isprintable() else repr(text)[1:-1]
-            self._log(level, shown if len(shown) <= MAX_LENGTH else shown[: MAX_LENGTH - 3] + "...")
+            line = text if text.isprintable() else repr(text)[1:-1]
+            self._log(level, line if len(line) <= MAX_LENGTH else line[: MAX_LENGTH - 3] + "...")
 
-    def tell_left_out(self) -> None:
-        """To be called now and then: a window that is over, and what was left out in it."""
+    def flush(self) -> None:
+        """If the window is over, log how many lines it dropped.  Call this regularly."""
         now = self._clock()
         if now >= self._ends_at:
             counts, self._counts, self._ends_at = self._counts, {}, now + WINDOW_S
             for level, count in counts.items():
                 if count > BURST:
-                    what = _NAMES.get(level, "lines")
-                    self._log(level, "%d more %s were left out, to keep this log short" % (count - BURST, what))
+                    noun = _NAMES.get(level, "lines")
+                    self._log(level, "%d more %s were left out, to keep this log short" % (count - BURST, noun))

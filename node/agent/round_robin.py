@@ -1,16 +1,16 @@
-"""Who gets the one thread, and for how long: work that came from outside, in bounded turns and fairly.
+"""Shares the one thread fairly among connections, in bounded time slices.
 
-The model.  A source of work (a connection) has a queue of its own.  While it holds anything, the source is *ready*.  A
-turn gives the ready sources one piece of work each, in rotation, until `TURN_S` is over; then everything else that the
-event loop has to do comes first, timers and other sockets, and after that the next turn.
+The model.  Each source of work (a connection) has its own queue, and is *ready* while the queue is not empty.  A time
+slice lets the ready sources do one piece of work each, in rotation, until `SLICE_S` is over.  Then the event loop runs
+its timers and other sockets, and after that the next slice.
 
 1.  A source with 10,000 pieces of work delays one with a single piece by one piece, not by 10,000.
-2.  A turn is over `TURN_S` after it began, or one piece of work later.
-3.  What pieces of work leave to be done together is done at the end of their turn (`ended`): see `Agent.settle`.
+2.  A slice ends `SLICE_S` after it started, or one piece of work later.
+3.  Work that can be batched is done at the end of the slice (`on_end`): see `Agent.flush_batch`.
 
 Example: connections 2 and 4 hold requests a, b, c and d.
 
-    turns.ready(two); turns.ready(four)   ->  a, d, b, c
+    scheduler.ready(two); scheduler.ready(four)   ->  a, d, b, c
 """
 
 from __future__ import annotations
@@ -19,49 +19,49 @@ import asyncio
 import time
 from typing import Callable, Dict, Protocol
 
-TURN_S = 0.005
+SLICE_S = 0.005
 """Far below the shortest tick, and long enough for a hundred small requests."""
 
 
 class Source(Protocol):
     def work(self) -> bool:
-        """Does one piece of work; whether there is more that can be done now."""
+        """Do one piece of work.  Returns whether more can be done now."""
 
 
 class RoundRobin:
-    """A rotation of sources.  `began` and `ended` are called around each turn."""
+    """A rotation of sources.  `on_start` and `on_end` are called around each time slice."""
 
-    def __init__(self, began: Callable[[], None] = lambda: None, ended: Callable[[], None] = lambda: None) -> None:
-        self._began = began
-        self._ended = ended
+    def __init__(self, on_start: Callable[[], None] = lambda: None, on_end: Callable[[], None] = lambda: None) -> None:
+        self._on_start = on_start
+        self._on_end = on_end
         self._ready: Dict[Source, None] = {}
-        self._due = False
+        self._is_scheduled = False
 
     def ready(self, source: Source) -> None:
         """`source` has work to do."""
         self._ready.setdefault(source)
-        self._call()
+        self._schedule()
 
     def forget(self, source: Source) -> None:
         self._ready.pop(source, None)
 
-    def _call(self) -> None:
-        if self._ready and not self._due:
-            self._due = True
-            asyncio.get_running_loop().call_soon(self._turn)
+    def _schedule(self) -> None:
+        if self._ready and not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._run_slice)
 
-    def _turn(self) -> None:
-        self._due = False
-        end = time.monotonic() + TURN_S
-        self._began()
+    def _run_slice(self) -> None:
+        self._is_scheduled = False
+        deadline = time.monotonic() + SLICE_S
+        self._on_start()
         try:
             while self._ready:
                 source = next(iter(self._ready))
                 del self._ready[source]
                 if source.work():
                     self._ready.setdefault(source)
-                if time.monotonic() >= end:
+                if time.monotonic() >= deadline:
                     break
         finally:
-            self._ended()
-        self._call()
+            self._on_end()
+        self._schedule()

@@ -1,33 +1,32 @@
 """What a server keeps on its disk, and what a crash may leave there.
 
-Everything lies in `<dataDir>/version-2/`:
+Everything is in `<dataDir>/version-2/`:
 
     acceptedEpoch, currentEpoch    decimal ASCII without newline, as ZooKeeper writes them
     txnlog                         the state that the log starts from, and every transaction since; a format of our own
 
-txnlog is the line "onethrone txnlog 2\\n" and then records, each with its mark.  A record is
+txnlog is the line "onethrone txnlog 2\\n" and then records, each with its marker.  A record is
 
     uint32 length of the payload | uint32 CRC-32 of the payload | uint32 CRC-32 of the eight bytes before | payload
 
 and a payload is "S" + int64 zxid + a snapshot stream (only as the first record), or "T" and transactions, each as
 uint32 length and the data of a PROPOSAL.  All the transactions of one `AppendTxns` are one record: they are there
-together or not at all.  The mark says that the record before it was synced:
+together or not at all.  The marker shows that the record before it was synced:
 
-    uint64 offset in the file at which the mark begins | uint32 CRC-32 of the eight bytes before
+    uint64 offset in the file at which the marker begins | uint32 CRC-32 of the eight bytes before
 
 Crash rules.
 
 1.  A file is replaced by writing `<name>.tmp`, fsync of it, rename, fsync of the folder.  A `.tmp` that is found at a
-    start was never said to be done, and is removed.  This holds for epochs, `StoreSnapshot` and `TruncateLog`.  The
+    start was never reported as done, and is removed.  This holds for epochs, `StoreSnapshot` and `TruncateLog`.  The
     folder itself is made and the folder above it synced before anything is written.
-2.  A record is appended in one write and one fsync, and after that its mark, whose own way to the disk nobody waits
-    for.  Only then is the record said to be done.  So of a bad record at the end, after which there is neither a mark
-    nor a record, nothing was said: a crash has torn its write, and it is cut off, with a log line.  After the crash of
-    a process nothing else is possible.  After that of a host the last mark may be missing too: a last record that is
-    damaged besides cannot be told from a torn one then.
-3.  A bad record with its mark, or with a record, after it was synced, and is damaged: the server refuses to start, and
-    names the file and the offset.  A mark tells its own offset, so that no value that a client writes looks like one.
-    A last good record without its mark is synced and marked before it is used.
+2.  A record is appended in one write and one fsync.  Its marker follows, without an fsync.  Only then is the record
+    reported as done.  So a bad last record with neither a marker nor a record after it was never acknowledged: a crash
+    tore its write, and it is cut off, with a log line.  After the crash of a process nothing else is possible.  After
+    the crash of a host the last marker may be missing too, and a damaged last record then looks like a torn one.
+3.  A bad record with its marker or another record after it was synced, and is damaged: the server refuses to start, and
+    names the file and the offset.  A marker holds its own offset, so that no value of a client looks like one.  A last
+    good record without its marker is synced and gets one before it is used.
 4.  At a start the epochs are checked as QuorumPeer.loadDataBase does (protocol section 4.4), where e is the epoch of
     the last zxid.  A missing epoch file is written with e.  currentEpoch < e happens when a crash falls between the
     transactions that a new leader sent and the epoch that is stored after them.  ZooKeeper then trusts currentEpoch.tmp
@@ -35,11 +34,11 @@ Crash rules.
     that logged a transaction of e, logged all that the leader of e had synchronised before it, so its history is that
     of e.  Whatever else does not fit is refused.
 
-A log that begins with "onethrone txnlog 1\\n" has no marks.  It is read, and replaced by one that has them.
+A log that begins with "onethrone txnlog 1\\n" has no markers.  It is read, and replaced by one that has them.
 
 Example: a crash in `AppendTxns` after `StoreEpoch("acceptedEpoch", 5)` leaves acceptedEpoch "5" and a txnlog with half
 a record; the next start cuts that half off and votes with the zxid before it.  Had a bit of the last whole record been
-changed meanwhile, its mark would show that the record was acknowledged, and the start would be refused.
+changed meanwhile, its marker would show that the record was acknowledged, and the start would be refused.
 """
 
 from __future__ import annotations
@@ -64,7 +63,7 @@ STORAGE_EFFECTS = (StoreEpoch, AppendTxns, TruncateLog, StoreSnapshot)
 
 _MAGIC, _MAGIC_1 = b"onethrone txnlog 2\n", b"onethrone txnlog 1\n"
 _HEADER = struct.Struct(">III")
-_MARK = struct.Struct(">QI")
+_MARKER = struct.Struct(">QI")
 _LOCK_WAIT_S = 5.0
 _REMEDY = "restore the folder from a copy, or empty it to let this server join anew"
 
@@ -112,20 +111,20 @@ def repair_epochs(folder: str, accepted: Optional[int], current: Optional[int], 
 
 def _make_folders(path: str) -> None:
     """Make the folder and those above it that are missing.  Each is in the one above, durably, on return."""
-    above = os.path.dirname(path)
-    if above and not os.path.exists(above):
-        _make_folders(above)
+    parent = os.path.dirname(path)
+    if parent and not os.path.exists(parent):
+        _make_folders(parent)
     os.makedirs(path, exist_ok=True)
     # Also where it was there already: the start that made it may have died before this.
-    above_fd = os.open(above or ".", os.O_RDONLY)
+    parent_fd = os.open(parent or ".", os.O_RDONLY)
     try:
-        os.fsync(above_fd)
+        os.fsync(parent_fd)
     finally:
-        os.close(above_fd)
+        os.close(parent_fd)
 
 
 class Storage:
-    """The folder of one server, which it holds locked.  `log(level, text)` is told of every repair.
+    """The folder of one server, which it holds locked.  `log(level, text)` receives every repair.
 
     `unsynced` is what a planted bug does not sync (`Core.unsynced`).
     """
@@ -162,23 +161,23 @@ class Storage:
             if name.endswith(".tmp"):
                 self._log("WARN", "%s: left by a crash, removed" % self._path(name))
                 os.unlink(self._path(name))
-        found = {name: self._read_epoch(name) for name in (ACCEPTED, CURRENT)}
+        epochs = {name: self._read_epoch(name) for name in (ACCEPTED, CURRENT)}
         if not os.path.exists(self._path(LOG)):
-            if set(found.values()) != {None}:  # they are written after it
+            if set(epochs.values()) != {None}:  # they are written after it
                 raise StorageError(self._path(LOG), "it is missing, and there are epochs of this server", _REMEDY)
             self._replace(LOG, _MAGIC)
         snapshot_zxid, snapshot, txns = self._load_log()
         last_zxid = txns[-1].zxid if txns else snapshot_zxid
-        repaired = repair_epochs(self.folder, found[ACCEPTED], found[CURRENT], last_zxid)
+        repaired = repair_epochs(self.folder, epochs[ACCEPTED], epochs[CURRENT], last_zxid)
         for note in repaired.notes:
             self._log("WARN", note)
         for name, epoch in ((ACCEPTED, repaired.accepted_epoch), (CURRENT, repaired.current_epoch)):
-            if found[name] != epoch:
+            if epochs[name] != epoch:
                 self._replace(name, b"%d" % epoch)
         return Durable(repaired.accepted_epoch, repaired.current_epoch, snapshot_zxid, snapshot, tuple(txns))
 
     def perform(self, effect: StorageEffect) -> None:
-        """Carries the effect out; on return it is durable.  After an `OSError` it may be, or not: stop."""
+        """Perform the effect durably.  After an `OSError` its outcome is unknown, and the server has to stop."""
         if isinstance(effect, StoreEpoch):
             self._replace(effect.name, b"%d" % effect.epoch)
         elif isinstance(effect, AppendTxns):
@@ -200,7 +199,7 @@ class Storage:
         return os.path.join(self.folder, name)
 
     def _lock(self) -> None:
-        """One server for each folder.  A server that was just killed may take a moment to let go."""
+        """One server for each folder.  A server that was just killed may take a moment to release it."""
         deadline = time.monotonic() + _LOCK_WAIT_S
         while True:
             try:
@@ -231,10 +230,10 @@ class Storage:
         content = _MAGIC
         if snapshot or zxid:
             content += _record(b"S" + struct.pack(">q", zxid) + snapshot)
-            content += _mark(len(content))
+            content += _marker(len(content))
         if txns:
             content += _record(_pack_txns(tuple(txns)))
-            content += _mark(len(content))
+            content += _marker(len(content))
         self._replace(LOG, content)
         if self._fd >= 0:
             os.close(self._fd)
@@ -248,8 +247,8 @@ class Storage:
         if UNSYNCED_LOG not in self._unsynced:
             os.fdatasync(self._fd)
         self._log_size += len(data)
-        _write(self._fd, _mark(self._log_size))
-        self._log_size += _MARK.size
+        _write(self._fd, _marker(self._log_size))
+        self._log_size += _MARKER.size
 
     def _read_epoch(self, name: str) -> Optional[int]:
         try:
@@ -274,7 +273,7 @@ class Storage:
             raise StorageError(path, str(error.strerror), "make it a file that can be read") from None
         if not data.startswith((_MAGIC, _MAGIC_1)):
             raise StorageError(path, "damaged at offset 0: this is not a transaction log", _REMEDY)
-        mark_size = _MARK.size if data.startswith(_MAGIC) else 0
+        marker_size = _MARKER.size if data.startswith(_MAGIC) else 0
         zxid, snapshot, txns = 0, b"", []  # type: int, bytes, List[Txn]
         offset = end = len(_MAGIC)  # `end` is that of the last good record
         while offset < len(data):
@@ -294,25 +293,25 @@ class Storage:
             except WireError as error:
                 raise StorageError(path, "damaged at offset %d: %s" % (offset, error), _REMEDY) from None
             end = offset + _HEADER.size + len(payload)
-            offset = end + mark_size
-        if not mark_size:
+            offset = end + marker_size
+        if not marker_size:
             self._replace_log(zxid, snapshot, txns)
         else:
-            self._mend_end(path, data, end)
+            self._repair_tail(path, data, end)
         return zxid, snapshot, txns
 
-    def _mend_end(self, path: str, data: bytes, end: int) -> None:
-        """Leaves the log synced, with the record that ends at `end`, and its mark, as the last."""
-        marked = end == len(_MAGIC) or _is_mark(data, end)
-        keep = end + _MARK.size if marked and end > len(_MAGIC) else end
-        if marked and keep == len(data):
+    def _repair_tail(self, path: str, data: bytes, end: int) -> None:
+        """Leaves the log synced, with the record that ends at `end`, and its marker, as the last."""
+        has_marker = end == len(_MAGIC) or _is_marker(data, end)
+        length = end + _MARKER.size if has_marker and end > len(_MAGIC) else end
+        if has_marker and length == len(data):
             return
         fd = os.open(path, os.O_WRONLY | os.O_APPEND)
         try:
-            os.ftruncate(fd, keep)
+            os.ftruncate(fd, length)
             os.fsync(fd)
-            if not marked:
-                _write(fd, _mark(end))
+            if not has_marker:
+                _write(fd, _marker(end))
         finally:
             os.close(fd)
 
@@ -340,24 +339,24 @@ def _payload(data: bytes, offset: int) -> Optional[bytes]:
     return payload if len(payload) == length and zlib.crc32(payload) == crc else None
 
 
-def _mark(offset: int) -> bytes:
-    """The mark of a record that ends at `offset` in the file."""
+def _marker(offset: int) -> bytes:
+    """The marker of a record that ends at `offset` in the file."""
     head = struct.pack(">Q", offset)
     return head + struct.pack(">I", zlib.crc32(head))
 
 
-def _is_mark(data: bytes, offset: int) -> bool:
-    return data[offset : offset + _MARK.size] == _mark(offset)
+def _is_marker(data: bytes, offset: int) -> bool:
+    return data[offset : offset + _MARKER.size] == _marker(offset)
 
 
 def _was_synced(data: bytes, offset: int) -> bool:
-    """Whether something after the bad record at `offset` shows that its write was done: a mark, or a record."""
+    """Whether something after the bad record at `offset` shows that its write was done: a marker, or a record."""
     head = data[offset : offset + _HEADER.size]
-    begin = offset + 1
+    start = offset + 1
     if len(head) == _HEADER.size and zlib.crc32(head[:8]) == int.from_bytes(head[8:], "big"):
-        begin = offset + _HEADER.size + int.from_bytes(head[:4], "big")
+        start = offset + _HEADER.size + int.from_bytes(head[:4], "big")
     return any(
-        _is_mark(data, at) or _payload(data, at) is not None for at in range(begin, len(data) - _HEADER.size + 1)
+        _is_marker(data, at) or _payload(data, at) is not None for at in range(start, len(data) - _HEADER.size + 1)
     )
 
 
@@ -399,9 +398,9 @@ class Disk:
             self.snapshot_zxid, self.snapshot, self.log = effect.zxid, effect.stream, list(effect.txns)
 
     def copy(self) -> Disk:
-        twin = Disk(Durable(0, 0, self.snapshot_zxid, self.snapshot, tuple(self.log)))
-        twin.epochs = dict(self.epochs)
-        return twin
+        copy = Disk(Durable(0, 0, self.snapshot_zxid, self.snapshot, tuple(self.log)))
+        copy.epochs = dict(self.epochs)
+        return copy
 
     def load(self) -> Durable:
         """What a server would find if it started now; `StorageError` as `Storage.load`.  Changes nothing."""

@@ -3,9 +3,9 @@
     load("half-quorum")  ->  the class, to be used in place of `Server`
 
 A file's class `Bug` is a subclass of `Server` that overrides as little as possible.  Beside it stand `ORIGIN`, the
-issues or papers that the bug is known from, and `PROMISE`, the checker that must find it out.  The docstring says in
+issues or papers that the bug is known from, and `PROMISE`, the promise that it must break.  The docstring says in
 its first line what is wrong, and then what comes of it.  A bug may break other promises as well.  `RARE = True`
-marks a bug that only guided search found at first: random seeds need many hundreds of runs for it, or thousands.
+flags a bug that only guided search found at first: random seeds need many hundreds of runs for it, or thousands.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ def info(name: str) -> PlantedBug:
     if name not in names():
         raise KeyError("no bug is called %r; there are %s" % (name, ", ".join(names())))
     module = importlib.import_module("onethrone.node.bugs." + name.replace("-", "_"))
-    what = (module.__doc__ or "").strip().split("\n\n", 1)[0].replace("\n", " ")
-    return PlantedBug(name, module.Bug, what, module.ORIGIN, module.PROMISE, getattr(module, "RARE", False))
+    description = (module.__doc__ or "").strip().split("\n\n", 1)[0].replace("\n", " ")
+    return PlantedBug(name, module.Bug, description, module.ORIGIN, module.PROMISE, getattr(module, "RARE", False))
 
 
 def load(name: str) -> Type[Server]:

@@ -1,4 +1,4 @@
-"""A leader does not look at its followers' histories: one that has more than it is cut back."""
+"""A leader ignores its followers' histories: one that is ahead of it is truncated."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The pause between two notifications doubles without end, and nothing takes it back, not even a new election.
+"""The pause between two notifications doubles without end, and nothing resets it, not even a new election.
 
-A server that could talk to nobody a few times waits longer and longer; and it dials only when it has something to tell.
+A server that could talk to nobody a few times waits longer and longer; and it dials only when it has something to send.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A learner tries to reach the server that was elected for as long as it takes, even when that one is gone."""
+"""A learner tries to reach the server that was elected without a deadline, even when that one is gone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The epoch files are written, and never synced: a power cut takes the last promises back."""
+"""The epoch files are written, and never synced: a power cut loses the last promises."""
 
 from __future__ import annotations
 

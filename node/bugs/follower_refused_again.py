@@ -19,15 +19,15 @@ PROMISE = "convergence"
 class Bug(Server):
     def __init__(self, config: Config, durable: Durable) -> None:
         super().__init__(config, durable)
-        self.came: Set[int] = set()
+        self.seen_sids: Set[int] = set()
 
     def lead(self) -> None:
-        self.came = set()
+        self.seen_sids = set()
         super().lead()
 
     def handle(self, leading: LeaderState, conn: int, handler: LearnerHandler, accepted: int) -> None:
-        if handler.sid in self.came:
+        if handler.sid in self.seen_sids:
             self.refuse(conn, "server %d has come before" % handler.sid)
         else:
-            self.came.add(handler.sid)
+            self.seen_sids.add(handler.sid)
             super().handle(leading, conn, handler, accepted)

@@ -1,6 +1,6 @@
 """What was written to a connection that broke is lost: a new connection does not begin with the last message.
 
-TCP was relied on for delivery, and a vote that was told is not told again within a minute.
+TCP was relied on for delivery, and a vote is not resent within a minute.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A server joins a leader that a quorum says it follows, without a word of that leader's own.
+"""A server joins a leader that a quorum says it follows, without that leader's confirmation.
 
-The leader's host is dead.  Followers notice at different times; whoever does is told by the others that they follow it,
-and follows it again; by then the next one has noticed.  They keep a dead leader on the throne from each other's memory.
+The leader's host is dead.  Followers notice at different times; each learns from the others that they follow it,
+and follows it again; by then the next one has noticed.  So they keep a dead leader in office.
 """
 
 from __future__ import annotations

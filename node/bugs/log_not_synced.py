@@ -1,4 +1,4 @@
-"""Transactions are appended to the log, and never synced: a power cut takes back what was acknowledged."""
+"""Transactions are appended to the log, and never synced: a power cut loses what was acknowledged."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Dials wait for each other, and each has the operating system's time-out of two minutes.
 
-One host that swallows packets keeps a restarted server from dialling all the others.
+One host that swallows packets keeps a restarted server from dialing all the others.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The wait for the promises looks at the flag of the wait before it, which is up: nobody's promise is awaited."""
+"""The wait for the promises checks the flag of the previous wait, which is set: nobody's promise is awaited."""
 
 from __future__ import annotations
 

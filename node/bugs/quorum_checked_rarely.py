@@ -1,4 +1,4 @@
-"""A leader looks after its quorum every twenty ticks, while its followers have long elected another."""
+"""A leader checks its quorum every twenty ticks, while its followers have long elected another."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Votes are counted by the message and not by the voter.
 
-A voter that tells its vote again, as everybody does who hears nothing new, is counted again.  So two servers of five
+A voter that resends its vote, as all do when nothing new arrives, is counted again.  So two servers of five
 that are cut off from the others elect one of themselves.
 """
 
@@ -21,7 +21,7 @@ class Bug(Server):
     def __init__(self, config: Config, durable: Durable) -> None:
         super().__init__(config, durable)
         self.messages: Dict[int, int] = {}
-        """How often each voter told the vote that it stands for."""
+        """How often each voter has sent its current vote."""
 
     def record(self, sid: int, ballot: Ballot) -> None:
         self.messages[sid] = self.messages.get(sid, 0) + 1 if self.recvset.get(sid) == ballot else 1

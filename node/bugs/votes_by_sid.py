@@ -1,7 +1,7 @@
-"""Nobody looks at the last transaction: of the newest epoch's servers the one with the highest id wins, and leads.
+"""The last transaction is ignored: of the newest epoch's servers the one with the highest id wins, and leads.
 
-It is in neither of the two places where ZAB compares histories, the order of votes and discovery; a protocol that has
-one such place (a Raft voter's) is as bare with one mistake.  A server that missed the end of an epoch cuts it off.
+ZAB compares histories twice, in the order of votes and in discovery, and this bug breaks both.  Raft compares them
+once, so one mistake is enough there.  A server that missed the end of an epoch truncates it.
 """
 
 from __future__ import annotations

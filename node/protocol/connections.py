@@ -1,4 +1,4 @@
-"""Who dials whom on the election port, and what goes over a connection first (QuorumCnxManager; protocol section 1).
+"""Who dials whom on the election port, and what a connection carries first (QuorumCnxManager; protocol section 1).
 
 The model.  Between two servers there is at most one connection, and the server with the larger sid dials it.
 
@@ -6,15 +6,14 @@ The model.  Between two servers there is at most one connection, and the server 
 2.  The dialer introduces itself with an initial message.  If it has the larger sid it keeps the connection.  If it has
     the smaller one it hangs up, and the peer dials back.
 3.  The newest connection of a peer replaces an older one.
-4.  For each peer one message is queued, the newest: a notification says all that its sender stands for, so an older one
-    is worth nothing.  What was sent last is remembered, since it may have been lost with its connection: a new
-    connection begins with it, brought up to date (`first_message`).
-5.  A server that dials us has a bounded time to introduce itself, and a stranger takes no place from a member.
+4.  Only the newest message is queued for each peer, because a notification holds its sender's whole vote.  The last
+    message sent may have been lost with its connection, so a new connection starts with it, brought up to date
+    (`first_message`).
+5.  A server that dials us has a bounded time to introduce itself, and an unknown peer never displaces a member.
 
-There is no heartbeat on this port.  A server that is LOOKING therefore looks after its connections itself, once a
-second: it dials voters that it is not connected to, and dials again those that have left it without answer for two
-seconds, because a connection that a partition has stalled can take TCP minutes to come back.  An ensemble with a short
-tick promises to be faster: it looks every two ticks, and four ticks without answer are enough.
+There is no heartbeat on this port.  A server that is LOOKING therefore checks its connections once a second.  It dials
+voters that it is not connected to, and redials those that have not answered for two seconds: TCP can take minutes to
+resume a connection that a partition has stalled.  With a short tick, it checks every two ticks and redials after four.
 
 Example: server 1 of {1, 2} starts.  `[Dial(1, to 2)]`; `Connected(1)` gives `[Send(1, InitialMessage(1)), HangUp(1)]`;
 server 2 dials back, `Accepted(2)`, `Received(2, InitialMessage(2))` gives `[Send(2, Notification(...))]`.
@@ -34,8 +33,8 @@ V1: Final = -65536
 GENERIC_OBSERVER: Final = (1 << 63) - 1
 """The sid that a server without one of its own shows (QuorumPeer.OBSERVER_ID)."""
 
-LOOK_AFTER_MS: Final = 1000
-LOOK_AFTER_TICKS: Final = 2
+CHECK_INTERVAL_MS: Final = 1000
+CHECK_INTERVAL_TICKS: Final = 2
 SILENCE_MS: Final = 2000
 SILENCE_TICKS: Final = 4
 DIAL_BACK_MS: Final = 500
@@ -46,7 +45,7 @@ MAX_PENDING: Final = 512
 
 @dataclass
 class Peer:
-    """What we hold of one other server's election port.  Times in ns; `conn` is the kept connection."""
+    """Our state for another server's election port.  Times are in ns; `conn` is the established connection."""
 
     conn: Optional[int] = None
     dialing: Optional[int] = None
@@ -56,12 +55,12 @@ class Peer:
     """Dial this address as soon as the dial in flight is over."""
     not_before: int = 0
     unanswered_since: int = 0
-    """When the first message was sent since we last heard from it; 0 if none was."""
+    """When we sent the oldest message that it has not answered; 0 if there is none."""
 
 
 @dataclass
 class Pending:
-    """An accepted connection that has not said who it is, or whose FOLLOWERINFO is held until the election ends."""
+    """An accepted connection that has not identified itself, or whose FOLLOWERINFO is held until the election ends."""
 
     port: str
     deadline: int
@@ -79,7 +78,7 @@ class ConnectionLayer(Core):
         self.peers: Dict[int, Peer] = {m.sid: Peer() for m in config.members if m.sid != self.sid}
         self.addresses = {m.sid: m.election_address for m in config.members}
         self.sid_of: Dict[int, int] = {}
-        """Kept election connections, and whose they are."""
+        """The peer of each established election connection."""
         self.dials: Dict[int, int] = {}
         """Election dials in flight, and to whom."""
         self.pending: Dict[int, Pending] = {}
@@ -89,10 +88,10 @@ class ConnectionLayer(Core):
         """No longer than a second or a tick: TCP repeats a lost SYN after 1, 2, 4 s, a new dial sends one at once."""
         self.introduction = InitialMessage(V1, self.sid, (self.addresses[self.sid],))
 
-    # ---- what the layer above does ---------------------------------------------------------------------------------
+    # ---- provided by the layer above--------------------------------------------------------------------------------
 
     def current_notification(self, sid: int) -> Notification:
-        """What we would tell `sid` of our vote and state now."""
+        """The notification of our current vote and state, for `sid`."""
         raise NotImplementedError
 
     # ---- sending ---------------------------------------------------------------------------------------------------
@@ -111,16 +110,16 @@ class ConnectionLayer(Core):
             self.dial(sid, peer)
 
     def first_message(self, sid: int, peer: Peer) -> Optional[Notification]:
-        """What a new connection begins with.
+        """The first notification on a new connection.
 
         ZooKeeper sends the queued message, or else the last one sent, however old: a leader greets a returning server
-        with a stale LOOKING vote (trap 5).  We send what we stand for now, if there is anything to send at all.
+        with a stale LOOKING vote (trap 5).  We send our current vote, if there is anything to send at all.
         """
         if peer.queued is None and peer.last_sent is None and (self.role != LOOKING or sid not in self.voters):
             return None
         return self.current_notification(sid)
 
-    # ---- dialling --------------------------------------------------------------------------------------------------
+    # ---- dialing --------------------------------------------------------------------------------------------------
 
     def dial(self, sid: int, peer: Peer, address: Optional[Address] = None) -> None:
         if peer.dialing is not None or self.now < peer.not_before:
@@ -144,7 +143,7 @@ class ConnectionLayer(Core):
             self.keep(sid, conn)
             return
         if peer.conn is not None:
-            # The larger peer dialled us meanwhile: an introduction would make it replace a good connection.
+            # The larger peer dialed us meanwhile: an introduction would make it replace a good connection.
             self.reached("dial-overtaken")
             self.out.append(HangUp(conn))
             return
@@ -174,7 +173,7 @@ class ConnectionLayer(Core):
             self.out.append(HangUp(peer.conn))
             peer.conn = None
 
-    # ---- being dialled ---------------------------------------------------------------------------------------------
+    # ---- being dialed ---------------------------------------------------------------------------------------------
 
     def on_accepted(self, conn: int, port: str) -> None:
         if len(self.pending) >= MAX_PENDING:
@@ -187,7 +186,7 @@ class ConnectionLayer(Core):
         self.check_pending_by(self.now + limit)
 
     def check_pending_by(self, deadline: int) -> None:
-        """Sooner will do: the timer of one that has introduced itself meanwhile is left as it is."""
+        """Make sure that the timer fires by `deadline`.  An earlier time stays: an early check does no harm."""
         self.set_timer("pending", min(self.timers.get("pending", deadline), deadline))
 
     def on_pending_timer(self) -> None:
@@ -202,14 +201,14 @@ class ConnectionLayer(Core):
         if self.pending:
             self.check_pending_by(min(pending.deadline for pending in self.pending.values()))
 
-    def refuse(self, conn: int, why: str) -> None:
+    def refuse(self, conn: int, reason: str) -> None:
         """Close an accepted connection that is of no use."""
         self.pending.pop(conn, None)
-        self.log("WARN", "Closing connection %d: %s" % (conn, why))
+        self.log("WARN", "Closing connection %d: %s" % (conn, reason))
         self.out.append(HangUp(conn))
 
     def on_introduced(self, conn: int, message: InitialMessage) -> None:
-        """The initial message of a server that dialled us (section 1.2, the acceptor's column)."""
+        """The initial message of a server that dialed us (section 1.2, the acceptor's column)."""
         if conn not in self.pending or self.pending[conn].port != ELECTION:
             return
         sid = message.sid
@@ -271,11 +270,11 @@ class ConnectionLayer(Core):
         if sid not in self.addresses and peer.conn is None and peer.dialing is None:
             del self.peers[sid]
 
-    # ---- looking after connections while LOOKING -------------------------------------------------------------------
+    # ---- checking connections while LOOKING ----- -------------------------------------------------------------------
 
     def check_connections(self) -> None:
         """Dial the voters that are not connected, and those whose connection looks dead."""
-        self.set_timer("connections", self.now + min(LOOK_AFTER_MS * MS, LOOK_AFTER_TICKS * self.tick))
+        self.set_timer("connections", self.now + min(CHECK_INTERVAL_MS * MS, CHECK_INTERVAL_TICKS * self.tick))
         for sid in sorted(self.voters):
             peer = self.peers.get(sid)
             if peer is None:

@@ -1,15 +1,13 @@
-"""What every layer of a server stands on: time, effects, timers, what is durable, and the reports of its transitions.
+"""The bottom layer of a server: time, effects, timers, durable epochs, and the reports of state transitions.
 
-A server is one object, and its layers are classes, each standing on the one before:
+A server is one object, built in layers.  Each layer is a class that adds its state and its rules to the one before:
 
-    Core  <-  Connections  <-  Election  <-  Transactions  <-  Learner                                    <-  Server
-                                                           <-  ProspectiveLeader  <-  Broadcast  <-  Leader
+    Core <- ConnectionLayer <- ElectionLayer <- TransactionLayer <- LearnerLayer <- LeaderLayer <- Server
 
-Learner and leader are siblings, and know nothing of each other: `Server` stands on both.  Each layer's file holds its
-state and its rules, and nothing of a higher layer but the few methods named at its top.  A rule is a method.  A bug of
-the catalogue is a subclass of `Server` that overrides one.
+A layer calls nothing of a higher one, except the few methods that it declares at its top.  A rule is a method, and a
+planted bug is a subclass of `Server` that overrides one.
 
-The state of a server is what `vars(server)` holds: plain data, to be copied, compared and printed.
+The state of a server is `vars(server)`: plain data that can be copied, compared and printed.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ MS: Final = 1_000_000
 INT64_MIN: Final = -(1 << 63)
 
 MAX_EPOCH: Final = (1 << 31) - 2
-"""The last epoch: ACKEPOCH carries epochs in 32 bits with a sign, and a zxid's upper half is no more."""
+"""The highest epoch: ACKEPOCH and the upper half of a zxid both hold it as a signed 32-bit number."""
 
 DISCOVERY: Final = "discovery"
 SYNCHRONIZATION: Final = "synchronization"
@@ -59,8 +57,7 @@ class Core:
     """State shared by all layers.  `role` is a server state as notifications carry it, `phase` a ZAB state."""
 
     unsynced: ClassVar[Tuple[str, ...]] = ()
-    """What the world does not sync for this server: UNSYNCED_* of `node.agent.storage`.  The correct server
-    has everything synced; some planted bugs do not."""
+    """Which writes are not synced for this server (UNSYNCED_*).  Only planted bugs have any."""
 
     def __init__(self, config: Config, durable: Durable) -> None:
         self.config = config
@@ -81,8 +78,7 @@ class Core:
         self.phase = ELECTION_PHASE
         self.round = 0
         self.granted: Optional[Dict[str, int]] = None
-        """The epoch that we granted last in this life, and `to` whom: the vote that makes a leader.  Of those before
-        it, the disk holds the accepted epoch alone."""
+        """The last `epoch` that this process granted, and `to` whom.  The disk holds only the epoch."""
         self.reported: Dict[str, Any] = {}
 
     def recovered_epochs(self, durable: Durable) -> Tuple[int, int]:
@@ -112,8 +108,8 @@ class Core:
             self.timers[name] = due
         self.out.append(SetTimer(name, due))
 
-    def reached(self, mark: str) -> None:
-        self.out.append(Reached(mark))
+    def reached(self, point: str) -> None:
+        self.out.append(Reached(point))
 
     def log(self, level: str, text: str) -> None:
         self.out.append(Log(level, text))
@@ -131,7 +127,7 @@ class Core:
     # ---- reports ---------------------------------------------------------------------------------------------------
 
     def state(self) -> Dict[str, Any]:
-        """What a history's `state` op says of this server, without evidence and reason."""
+        """The value of this server's `state` op in a history, without evidence and reason."""
         vote = self.reported_vote()
         epoch, established = self.reported_epoch()
         return {
@@ -156,7 +152,7 @@ class Core:
         self.reported = state
         self.out.append(Report({**state, "evidence": evidence or {}, "reason": reason}, self.granted))
 
-    # ---- what higher layers know -----------------------------------------------------------------------------------
+    # ---- provided by higher layers ---------------------------------------------------------------------------------
 
     def reported_vote(self) -> Vote:
         raise NotImplementedError

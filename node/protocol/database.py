@@ -4,13 +4,13 @@ Rules:
 
 1.  The log is in zxid order, and on disk: the core asks for the write in the same step that changes it here.
 2.  A transaction is applied to the tree when it is known to be committed, never before.  So a correct ensemble never
-    takes anything back; if a leader does demand it (one with a planted bug), the tree is built again without it.
+    rolls anything back.  If a leader with a planted bug demands it, the tree is rebuilt.
 3.  Once a client has asked for a node's children, all of them are kept beside the tree: no client can make us search
     the tree again and again.
 4.  `last_zxid` is the last *logged* zxid.  It is what the server votes with.
 
-ZooKeeper applies all of its log when it starts and takes it back if a leader says TRUNC (ZKDatabase.loadDataBase,
-truncateLog).  Here the tree of a restarted server is its snapshot's, until a leader tells how far the log is committed.
+ZooKeeper applies all of its log when it starts and rolls it back if a leader sends TRUNC (ZKDatabase.loadDataBase,
+truncateLog).  Here the tree of a restarted server is its snapshot's, until a leader commits its log.
 """
 
 from __future__ import annotations
@@ -80,10 +80,10 @@ class Database:
 
     def truncate(self, zxid: int) -> None:
         """Drop what is logged above `zxid`."""
-        keep = bisect_right(self.zxids, zxid)
-        del self.log[keep:]
-        del self.zxids[keep:]
-        if keep < self.applied:
+        count = bisect_right(self.zxids, zxid)
+        del self.log[count:]
+        del self.zxids[count:]
+        if count < self.applied:
             self.nodes, self.applied, self.committed_zxid = dict(self.base), 0, self.snapshot_zxid
             self._children = None
             self.commit(zxid)
@@ -106,7 +106,7 @@ class Database:
 
     def commit(self, zxid: int) -> List[Txn]:
         """Apply what is logged up to `zxid`, in order; returns what was applied."""
-        done = []
+        committed = []
         while self.applied < len(self.log) and self.zxids[self.applied] <= zxid:
             txn = self.log[self.applied]
             path = apply(self.nodes, txn)
@@ -117,8 +117,8 @@ class Database:
                 self._children.get(parent, {}).pop(name, None)
             self.applied += 1
             self.committed_zxid = txn.zxid
-            done.append(txn)
-        return done
+            committed.append(txn)
+        return committed
 
 
 def split(path: str) -> Tuple[str, str]:
@@ -153,6 +153,6 @@ def apply(nodes: Dict[str, bytes], txn: Txn) -> str:
             path = reader.string("path")
             nodes[path] = reader.buffer("data") or b""
     except WireError:
-        # The record was agreed on by a quorum: every server must pass over it alike.
+        # The record was agreed on by a quorum: every server must skip it alike.
         return ""
     return path

@@ -1,15 +1,15 @@
-"""Events, effects and states of a server, in words: for replays, stories and diagrams.
+"""Events, effects and states of a server, as text: for replays, narratives and diagrams.
 
     Received(7, Notification(...))   ->  "vote for server 5 (epoch 2, zxid 0x200000011, round 3) from server 4, LOOKING"
     Send(7, QuorumPacket(17, ...))   ->  "send LEADERINFO, epoch 6, to server 4"
 
-A connection is a number; `PeerNames` says whose it is, as far as the server itself knows.
+A connection is a number; `PeerNames` names its peer, as far as the server itself knows.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Optional
+from typing import Any, Optional, Union
 
 from onethrone.node.protocol.core import INT64_MIN, epoch_of
 from onethrone.node.protocol.events import (
@@ -65,14 +65,14 @@ _OPCODES |= {-10: "createSession", -11: "closeSession"}
 
 
 class PeerNames:
-    """Whose each connection of a server process is, as the server itself learned it; also of those that are gone."""
+    """The peer of each connection that a server process has had, as the server itself learned it."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._sids: dict[int, int] = {}
 
     def refresh(self) -> None:
-        """Look again: the server has made a step."""
+        """Call this after each step of the server."""
         server = self._server
         self._sids.update(server.dials)
         self._sids.update(server.sid_of)
@@ -91,23 +91,23 @@ def zxid(number: int) -> str:
     return f"0x{number & (1 << 64) - 1:x}"
 
 
-def message(said: Message) -> str:
-    """What travels between two servers."""
-    if isinstance(said, Notification):
-        epoch = "none" if said.peer_epoch == INT64_MIN else said.peer_epoch
-        what = f"epoch {epoch}, zxid {zxid(said.zxid)}, round {said.round}"
-        state = STATE_NAMES[said.state] if 0 <= said.state < len(STATE_NAMES) else str(said.state)
-        return f"vote for {_candidate(said.leader)} ({what}), {state}"
-    if isinstance(said, QuorumPacket):
-        name = PACKET_NAMES.get(said.type, f"packet of type {said.type}")
-        if said.type in (LEADERINFO, NEWLEADER, FOLLOWERINFO, OBSERVERINFO):
-            return f"{name}, epoch {epoch_of(said.zxid)}"
-        if said.type == ACKEPOCH:
-            return f"{name}, epoch {_epoch_promised(said.data)}, last zxid {zxid(said.zxid)}"
-        return name if said.type in (PING, REQUEST, UPTODATE) else f"{name} {zxid(said.zxid)}"
-    if isinstance(said, InitialMessage):
-        return f"introduction of server {said.sid}"
-    return f"snapshot at {zxid(said.zxid)}, {len(said.stream)} bytes"
+def message(message: Message) -> str:
+    """A message between two servers."""
+    if isinstance(message, Notification):
+        epoch = "none" if message.peer_epoch == INT64_MIN else message.peer_epoch
+        details = f"epoch {epoch}, zxid {zxid(message.zxid)}, round {message.round}"
+        state = STATE_NAMES[message.state] if 0 <= message.state < len(STATE_NAMES) else str(message.state)
+        return f"vote for {_candidate(message.leader)} ({details}), {state}"
+    if isinstance(message, QuorumPacket):
+        name = PACKET_NAMES.get(message.type, f"packet of type {message.type}")
+        if message.type in (LEADERINFO, NEWLEADER, FOLLOWERINFO, OBSERVERINFO):
+            return f"{name}, epoch {epoch_of(message.zxid)}"
+        if message.type == ACKEPOCH:
+            return f"{name}, epoch {_epoch_promised(message.data)}, last zxid {zxid(message.zxid)}"
+        return name if message.type in (PING, REQUEST, UPTODATE) else f"{name} {zxid(message.zxid)}"
+    if isinstance(message, InitialMessage):
+        return f"introduction of server {message.sid}"
+    return f"snapshot at {zxid(message.zxid)}, {len(message.stream)} bytes"
 
 
 def _candidate(sid: int) -> str:
@@ -122,71 +122,72 @@ def _epoch_promised(data: Optional[bytes]) -> str:
         return "unreadable"
 
 
-def label(said: Message) -> str:
+def label(message: Message) -> str:
     """A message in two or three words, for a diagram."""
-    if isinstance(said, Notification):
-        return f"vote {said.leader}, round {said.round}"
-    if isinstance(said, QuorumPacket):
-        if said.type in (LEADERINFO, NEWLEADER, FOLLOWERINFO, OBSERVERINFO):
-            return f"{PACKET_NAMES[said.type]} {epoch_of(said.zxid)}"
-        name = PACKET_NAMES.get(said.type, f"type {said.type}")
-        return name if said.type in (PING, REQUEST, ACKEPOCH, UPTODATE) else f"{name} {zxid(said.zxid)}"
-    return "introduction" if isinstance(said, InitialMessage) else "snapshot"
+    if isinstance(message, Notification):
+        return f"vote {message.leader}, round {message.round}"
+    if isinstance(message, QuorumPacket):
+        if message.type in (LEADERINFO, NEWLEADER, FOLLOWERINFO, OBSERVERINFO):
+            return f"{PACKET_NAMES[message.type]} {epoch_of(message.zxid)}"
+        name = PACKET_NAMES.get(message.type, f"type {message.type}")
+        return name if message.type in (PING, REQUEST, ACKEPOCH, UPTODATE) else f"{name} {zxid(message.zxid)}"
+    return "introduction" if isinstance(message, InitialMessage) else "snapshot"
 
 
-def _connection(conn: int, who: PeerNamer) -> str:
-    name = who(conn)
+def _connection(conn: int, peer_name: PeerNamer) -> str:
+    name = peer_name(conn)
     return f"connection {conn}" + ("" if name == f"connection {conn}" else f" to {name}")
 
 
-def event(told: Event, who: PeerNamer) -> str:  # noqa: PLR0911 - a sentence for each kind
-    """What the core was told."""
-    if isinstance(told, Received):
-        return f"{message(told.message)}, from {who(told.conn)}"
-    if isinstance(told, TimerDue):
-        return f"timer {told.name} is due"
-    if isinstance(told, Accepted):
-        return f"somebody dialled our {told.port} port: connection {told.conn}"
-    if isinstance(told, Connected):
-        return f"dial succeeded: {who(told.conn)} on connection {told.conn}"
-    if isinstance(told, Lost):
-        return f"{_connection(told.conn, who)} is lost: {told.reason}"
-    if isinstance(told, StepDown):
-        return "somebody asks it to step down"
-    request: ClientRequest = told
+def event(event: Event, peer_name: PeerNamer) -> str:  # noqa: PLR0911 - a sentence for each kind
+    """An input of the core."""
+    if isinstance(event, Received):
+        return f"{message(event.message)}, from {peer_name(event.conn)}"
+    if isinstance(event, TimerDue):
+        return f"timer {event.name} is due"
+    if isinstance(event, Accepted):
+        return f"a peer dialed our {event.port} port: connection {event.conn}"
+    if isinstance(event, Connected):
+        return f"dial succeeded: {peer_name(event.conn)} on connection {event.conn}"
+    if isinstance(event, Lost):
+        return f"{_connection(event.conn, peer_name)} is lost: {event.reason}"
+    if isinstance(event, StepDown):
+        return "it is asked to step down"
+    request: ClientRequest = event
     return f"a client asks: {_OPCODES.get(request.type, f'type {request.type}')} (session {request.session:#x})"
 
 
-def effect(asked: Effect, who: PeerNamer, now: int) -> str:  # noqa: PLR0911 - a sentence for each kind
-    """What the core asks for at `now` (ns of its own clock)."""
-    if isinstance(asked, Send):
-        return f"send {message(asked.message)}, to {who(asked.conn)}"
-    if isinstance(asked, SetTimer):
-        due = None if asked.due is None else (asked.due - now) / 1e6
-        return f"cancel timer {asked.name}" if due is None else f"set timer {asked.name}, due in {due:.3f} ms"
-    if isinstance(asked, Dial):
-        return f"dial server {asked.sid}'s {asked.port} port: connection {asked.conn}"
-    if isinstance(asked, HangUp):
-        return f"hang up: {_connection(asked.conn, who)}"
-    if isinstance(asked, StoreEpoch):
-        return f"store {asked.name} {asked.epoch}"
-    if isinstance(asked, AppendTxns):
-        return "log " + (", ".join(zxid(txn.zxid) for txn in asked.txns) or "nothing")
-    if isinstance(asked, TruncateLog):
-        return f"drop what is logged above {zxid(asked.zxid)}"
-    if isinstance(asked, StoreSnapshot):
-        return f"store a snapshot at {zxid(asked.zxid)}"
-    if isinstance(asked, Reply):
-        what = _OPCODES.get(asked.type, f"type {asked.type}")
-        return f"answer the client's {what}: " + (
-            f"error {asked.error}" if asked.error else f"done, {zxid(asked.zxid)}"
-        )
-    if isinstance(asked, Report):
-        return f"REPORT {transition(asked.value)}"
-    if isinstance(asked, Log):
-        return f"log {asked.level}: {asked.text}"
-    mark: Reached = asked
-    return f"mark {mark.mark}"
+def effect(effect: Effect, peer_name: PeerNamer, now: int) -> str:  # noqa: PLR0911 - a sentence for each kind
+    """An output of the core at `now` (ns of its own clock)."""
+    if isinstance(effect, Send):
+        return f"send {message(effect.message)}, to {peer_name(effect.conn)}"
+    if isinstance(effect, SetTimer):
+        due = None if effect.due is None else (effect.due - now) / 1e6
+        return f"cancel timer {effect.name}" if due is None else f"set timer {effect.name}, due in {due:.3f} ms"
+    if isinstance(effect, Dial):
+        return f"dial server {effect.sid}'s {effect.port} port: connection {effect.conn}"
+    if isinstance(effect, HangUp):
+        return f"hang up: {_connection(effect.conn, peer_name)}"
+    if isinstance(effect, Reply):
+        outcome = f"error {effect.error}" if effect.error else f"done, {zxid(effect.zxid)}"
+        return f"answer the client's {_OPCODES.get(effect.type, f'type {effect.type}')}: {outcome}"
+    if isinstance(effect, Report):
+        return f"REPORT {transition(effect.value)}"
+    if isinstance(effect, Log):
+        return f"log {effect.level}: {effect.text}"
+    if isinstance(effect, Reached):
+        return f"coverage point {effect.point}"
+    return _storage_effect(effect)
+
+
+def _storage_effect(effect: Union[StoreEpoch, AppendTxns, TruncateLog, StoreSnapshot]) -> str:
+    if isinstance(effect, StoreEpoch):
+        return f"store {effect.name} {effect.epoch}"
+    if isinstance(effect, AppendTxns):
+        return "log " + (", ".join(zxid(txn.zxid) for txn in effect.txns) or "nothing")
+    if isinstance(effect, TruncateLog):
+        return f"drop what is logged above {zxid(effect.zxid)}"
+    return f"store a snapshot at {zxid(effect.zxid)}"
 
 
 def transition(value: Mapping[str, Any]) -> str:
@@ -208,7 +209,7 @@ def transition(value: Mapping[str, Any]) -> str:
 
 _UNCHANGING = ("config", "config_text", "verifier", "voters", "introduction", "addresses", "out", "now", "reported")
 _TIMES = ("deadline", "started_at", "last_received_at", "give_up_at", "not_before", "unanswered_since", "finalize_at")
-_SHOWN_ITEMS = 12
+_MAX_ITEMS = 12
 
 
 def state(server: Server, origin_ns: int) -> dict[str, str]:
@@ -216,65 +217,62 @@ def state(server: Server, origin_ns: int) -> dict[str, str]:
 
     Times are written in seconds of the server's own clock since `origin_ns`.
     """
-    shown: dict[str, str] = {}
+    fields: dict[str, str] = {}
     for name, value in vars(server).items():
         if name not in _UNCHANGING:
-            _show(shown, name, name, value, origin_ns)
-    return shown
+            _flatten(fields, name, name, value, origin_ns)
+    return fields
 
 
-def _show(  # noqa: PLR0912 - a shape for each kind of value
-    shown: dict[str, str], path: str, leaf: str, value: Any, origin_ns: int
-) -> None:
+def _flatten(fields: dict[str, str], path: str, leaf: str, value: Any, origin_ns: int) -> None:
     if isinstance(value, (Notification, QuorumPacket, SnapshotStream, InitialMessage)):
-        shown[path] = message(value)
+        fields[path] = message(value)
     elif isinstance(value, dict):
-        _show_dict(shown, path, leaf, value, origin_ns)
+        _flatten_dict(fields, path, leaf, value, origin_ns)
     elif isinstance(value, (Vote, Ballot)):
         state = f", {STATE_NAMES[value.state]}" if isinstance(value, Ballot) else ""
-        shown[path] = (
+        fields[path] = (
             f"server {value.leader} (epoch {value.epoch}, zxid {zxid(value.zxid)}, round {value.round}){state}"
         )
-    elif hasattr(value, "_fields"):
-        for name in value._fields:
-            _show(shown, f"{path}.{name}", name, getattr(value, name), origin_ns)
-    elif hasattr(value, "__dict__"):
-        for name, part in vars(value).items():
+    elif hasattr(value, "_fields") or hasattr(value, "__dict__"):
+        for name in value._fields if hasattr(value, "_fields") else vars(value):
             if not name.startswith("_"):
-                _show(shown, f"{path}.{name}", name, part, origin_ns)
+                _flatten(fields, f"{path}.{name}", name, getattr(value, name), origin_ns)
     elif isinstance(value, list):
-        shown[path] = _listed(leaf, value)
+        fields[path] = _format_list(leaf, value)
     elif isinstance(value, (set, frozenset)):
-        shown[path] = "{" + ", ".join(map(str, sorted(value))) + "}"
-    elif isinstance(value, bool) or value is None:
-        shown[path] = str(value)
-    elif leaf == "role":
-        shown[path] = STATE_NAMES[value]
-    elif isinstance(value, int) and value and (leaf in _TIMES or path.startswith("timers")):
-        shown[path] = f"{(value - origin_ns) / 1e9:.3f} s"
-    elif isinstance(value, int) and ("zxid" in leaf or leaf in ("committed", "last_proposed")):
-        shown[path] = zxid(value)
+        fields[path] = "{" + ", ".join(map(str, sorted(value))) + "}"
     else:
-        shown[path] = repr(value)
+        fields[path] = _format_scalar(path, leaf, value, origin_ns)
 
 
-def _show_dict(shown: dict[str, str], path: str, leaf: str, value: Mapping[Any, Any], origin_ns: int) -> None:
+def _format_scalar(path: str, leaf: str, value: Any, origin_ns: int) -> str:
+    if isinstance(value, bool) or not isinstance(value, int):
+        return repr(value)
+    if leaf == "role":
+        return STATE_NAMES[value]
+    if value and (leaf in _TIMES or path.startswith("timers")):
+        return f"{(value - origin_ns) / 1e9:.3f} s"
+    return zxid(value) if "zxid" in leaf or leaf in ("committed", "last_proposed") else repr(value)
+
+
+def _flatten_dict(fields: dict[str, str], path: str, leaf: str, value: Mapping[Any, Any], origin_ns: int) -> None:
     if leaf in ("nodes", "base"):
-        shown[path] = f"{len(value)} nodes"
+        fields[path] = f"{len(value)} nodes"
         return
     for key, part in value.items():
-        _show(shown, f"{path}[{zxid(key) if leaf in ('outstanding', 'unacked') else key}]", leaf, part, origin_ns)
+        _flatten(fields, f"{path}[{zxid(key) if leaf in ('outstanding', 'unacked') else key}]", leaf, part, origin_ns)
     if not value:
-        shown[path] = "{}"
+        fields[path] = "{}"
 
 
-def _listed(leaf: str, items: list[Any]) -> str:
+def _format_list(leaf: str, items: list[Any]) -> str:
     if leaf == "log":
         return f"{len(items)} transactions" + (f", the last {zxid(items[-1].zxid)}" if items else "")
     if leaf == "zxids":
         return f"{len(items)} zxids" + (f", the last {zxid(items[-1])}" if items else "")
-    some = [message(i) if isinstance(i, QuorumPacket) else repr(i) for i in items[-_SHOWN_ITEMS:]]
-    return ("... " if len(items) > _SHOWN_ITEMS else "") + "[" + ", ".join(some) + "]"
+    texts = [message(i) if isinstance(i, QuorumPacket) else repr(i) for i in items[-_MAX_ITEMS:]]
+    return ("... " if len(items) > _MAX_ITEMS else "") + "[" + ", ".join(texts) + "]"
 
 
 def changes(before: Mapping[str, str], after: Mapping[str, str]) -> list[str]:

@@ -1,23 +1,23 @@
 """Fast leader election (FastLeaderElection; protocol sections 2 and 3).
 
-The model.  A LOOKING server is in a numbered *round* and stands for one *proposal*: at first itself.  It tells all
-voters.  Votes are ordered (`votes.py`); a server that hears of a better one stands for that from then on, and tells all
-voters again.  When a quorum stands for the same proposal in the same round, and 200 ms pass without a better one, the
+The model.  A LOOKING server is in a numbered *round* and votes for one *proposal*: at first itself.  It sends the
+proposal to all voters.  Votes are ordered (`votes.py`); a server that receives a better one adopts it and sends it to
+all voters.  When a quorum votes for the same proposal in the same round, and 200 ms pass without a better one, the
 server leaves the election: LEADING if the proposal is itself, else FOLLOWING (or OBSERVING).
 
-1.  Votes count for one round.  A higher round heard of is joined at once, with an empty ballot box; a lower one is
-    answered with our vote and not counted.
+1.  Votes count for one round.  A server joins a higher round at once, and discards the votes that it has counted.  It
+    answers a vote of a lower round with its own, and does not count it.
 2.  A server that is not LOOKING answers LOOKING ones with its final vote.  If a quorum of such answers names one
-    leader, and that leader itself says that it leads, there is nothing to elect: the server joins.
-3.  A server that hears nothing tells again, after 200, 400, 800 ... ms, up to maxNotificationInterval; anything new
-    that it hears takes the interval back to 200 ms.
-4.  Observers, and everybody who is not a voter, are told our vote when they ask, and do not count.
+    leader, and that leader confirms that it leads, there is nothing to elect: the server joins.
+3.  A server that receives nothing resends its vote after 200, 400, 800 ... ms, up to maxNotificationInterval.  Any new
+    vote resets the interval to 200 ms.
+4.  Observers and other non-voters receive our vote when they ask, and do not count.
 
 The election is not an agreement: two servers may come out of it LEADING.  What makes a leader unique is the epoch that
-a quorum promises it (`leadership.py`).
+a quorum promises it (`leader.py`).
 
-Example: 1, 2, 3 start on empty disks.  1 hears 3's vote (0, 0, 3), better than its own (0, 0, 1), takes it, tells 2 and
-3; so does 2.  Everybody counts three votes for 3; 200 ms later 3 leads, 1 and 2 follow.
+Example: 1, 2, 3 start on empty disks.  1 receives 3's vote (0, 0, 3), which beats its own (0, 0, 1), adopts it, and
+sends it to 2 and 3; so does 2.  All count three votes for 3; 200 ms later 3 leads, and 1 and 2 follow.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ from onethrone.node.wire.messages import FOLLOWING, LEADING, LOOKING, OBSERVING,
 
 FINALIZE_WAIT_MS: Final = 200
 NON_VOTER_INTERVAL_MS: Final = 400
-"""Maximum time between two notifications of a server that is only told when it asks, such as an observer."""
+"""Maximum time between two notifications of a non-voter, which receives votes only when it asks."""
 MAX_ROUND: Final = 1 << 62
-"""Votes of higher rounds are not heard, and there is none: who is led to this one stays in it, and elections go on."""
+"""Votes of higher rounds are ignored.  A server that reaches this round stays in it, and elections still work."""
 NOTIFICATION_VERSION: Final = 2
 
 
@@ -56,29 +56,29 @@ class ElectionLayer(ConnectionLayer):
         super().__init__(config, durable)
         self.config_text = config_text(config)
         self.vote = Vote(self.sid, self.database.last_zxid, -1, self.current_epoch)
-        """The final vote of the last election: what LOOKING servers are answered while we follow or lead."""
+        """The final vote of the last election: our answer to LOOKING servers while we follow or lead."""
         self.proposal = self.vote
         self.recvset: Dict[int, Ballot] = {}
         """The newest vote of each voter in this round."""
         self.outofelection: Dict[int, Ballot] = {}
-        """The newest vote of each voter that says it follows or leads, of any round."""
+        """The newest vote of each voter that follows or leads, from any round."""
         self.finalize_at: Optional[int] = None
         self.interval = 0
 
-    # ---- what the layers above do ----------------------------------------------------------------------------------
+    # ---- provided by the layers above ------------------------------------------------------------------------------
 
     def start_role(self) -> None:
         """The election is over: lead, or follow `self.vote.leader`."""
         raise NotImplementedError
 
     def on_looking_while_leading(self, sid: int) -> None:
-        """A voter tells us, the leader, that it is LOOKING."""
+        """A voter notified us, the leader, that it is LOOKING."""
         raise NotImplementedError
 
     # ---- a round ---------------------------------------------------------------------------------------------------
 
     def look_for_leader(self, reason: str, evidence: Optional[Dict[str, Any]] = None) -> None:
-        """Begin a new round, standing for ourselves (lookForLeader)."""
+        """Start a new round, voting for ourselves (lookForLeader)."""
         self.role = LOOKING
         self.phase = ELECTION_PHASE
         self.round = min(self.round + 1, MAX_ROUND)
@@ -94,7 +94,7 @@ class ElectionLayer(ConnectionLayer):
         self.count_own_vote()
 
     def initial_proposal(self) -> Vote:
-        """What a server stands for before it heard of anything better (section 3.1)."""
+        """A server's vote until it receives a better one (section 3.1)."""
         if self.config.is_observer:
             return Vote(INT64_MIN, INT64_MIN, self.round, INT64_MIN)
         leader = self.sid if self.is_voter else INT64_MIN
@@ -106,7 +106,7 @@ class ElectionLayer(ConnectionLayer):
         )
 
     def broadcast_proposal(self) -> None:
-        """Tell every voter our proposal, and again after the interval (section 3.2)."""
+        """Send our proposal to every voter, and again after the interval (section 3.2)."""
         message = self.notification(self.proposal, self.round)
         for sid in self.voting_peers():
             self.send_to(sid, message)
@@ -116,7 +116,7 @@ class ElectionLayer(ConnectionLayer):
         return [sid for sid in self.peers if sid in self.voters]
 
     def on_election_timer(self) -> None:
-        """Nothing came of it: tell again, and be slower the next time (section 3.4)."""
+        """The election has not ended: resend, and back off (section 3.4)."""
         self.interval = self.next_interval(self.interval)
         self.broadcast_proposal()
 
@@ -130,7 +130,7 @@ class ElectionLayer(ConnectionLayer):
         return min(2 * interval, longest * MS)
 
     def reset_backoff(self) -> None:
-        """Something new was heard: ask again soon, however long the interval has grown."""
+        """A new vote arrived: resend soon, however long the interval has grown."""
         shortest = self.first_interval()
         if self.interval > shortest:
             self.reached("back-off-reset")
@@ -172,7 +172,7 @@ class ElectionLayer(ConnectionLayer):
             self.send_vote(sid)
 
     def send_vote(self, sid: int) -> None:
-        """Tell a server that is LOOKING our vote, if anybody counts it.
+        """Send our vote to a server that is LOOKING, unless we are no voter.
 
         In ZooKeeper's dispatch observers answer, too, and are answered whatever their state: an observer and a voter
         that is LOOKING talk as fast as the network lets them, until there is a quorum that elects somebody.
@@ -197,27 +197,27 @@ class ElectionLayer(ConnectionLayer):
         self.outofelection.pop(sid, None)
         if n.zxid == -1 or n.round < self.round:
             return
-        heard = Vote(n.leader, n.zxid, n.round, n.peer_epoch)
+        vote = Vote(n.leader, n.zxid, n.round, n.peer_epoch)
         if n.round > self.round:
             self.reached("round-jump")
-            self.join_round(heard)
-        elif self.better(heard, self.proposal):
+            self.join_round(vote)
+        elif self.better(vote, self.proposal):
             if self.finalize_at is not None:
                 self.reached("better-vote-in-finalize-wait")
-            self.propose(heard)
-        elif sid not in self.recvset and self.better(self.proposal, heard):
-            # It enters our round only now: while it still followed, it dropped the vote that we told it.  ZooKeeper
-            # leaves it at that, and loses 200 ms until the vote is told again.
+            self.propose(vote)
+        elif sid not in self.recvset and self.better(self.proposal, vote):
+            # It enters our round only now: while it still followed, it dropped the vote that we sent it.  ZooKeeper
+            # leaves it at that, and loses 200 ms until the vote is resent.
             self.reached("late-voter-told")
             self.send_to(sid, self.current_notification(sid))
         self.record(sid, ballot_of(n, 0))
 
-    def join_round(self, heard: Vote) -> None:
+    def join_round(self, vote: Vote) -> None:
         """Take part in a higher round, with its vote or our own, whichever is better."""
-        self.round = heard.round
+        self.round = vote.round
         self.recvset = {}
         own = self.initial_proposal()
-        self.propose(heard if self.better(heard, own) else own)
+        self.propose(vote if self.better(vote, own) else own)
 
     def propose(self, vote: Vote) -> None:
         self.proposal = Vote(vote.leader, vote.zxid, self.round, vote.epoch)
@@ -234,9 +234,9 @@ class ElectionLayer(ConnectionLayer):
         return Ballot(self.proposal.leader, self.proposal.zxid, self.round, self.proposal.epoch, LOOKING, 0)
 
     def record(self, sid: int, ballot: Ballot) -> None:
-        """Count a vote of this round.  The wait begins when a quorum stands for our proposal, and ends if none does.
+        """Count a vote of this round.  The wait starts when a quorum votes for our proposal, and ends if none does.
 
-        ZooKeeper begins the 200 ms anew with any message, and drops those that come in between (trap 6); here a vote
+        ZooKeeper restarts the 200 ms with any message, and drops those that come in between (trap 6); here a vote
         that changes nothing prolongs nothing, and none is dropped.
         """
         if not ballot.repeats(self.recvset.get(sid)):
@@ -260,7 +260,7 @@ class ElectionLayer(ConnectionLayer):
             votes = {sid: self.recvset[sid] for sid in self.supporters(self.recvset, self.own_ballot())}
             self.decide(self.proposal, votes, "a quorum stands for server %d" % self.proposal.leader)
 
-    # ---- joining what is settled -----------------------------------------------------------------------------------
+    # ---- joining an established ensemble ---------------------------------------------------------------------------
 
     def on_settled_vote(self, sid: int, n: Notification) -> None:
         """The vote of a server that follows or leads (the FOLLOWING / LEADING rows of section 3.5)."""
@@ -283,7 +283,7 @@ class ElectionLayer(ConnectionLayer):
         return self.is_quorum(self.supporters(votes, reference)) and self.leader_confirms(votes, reference)
 
     def leader_confirms(self, votes: Dict[int, Ballot], reference: Ballot) -> bool:
-        """Its own word that it leads; our own if we are meant, and then only for this round (ZOOKEEPER-1514)."""
+        """Has the leader itself said that it leads?  If that is us, only in this round (ZOOKEEPER-1514)."""
         if reference.leader == self.sid:
             return reference.round == self.round
         ballot = votes.get(reference.leader)

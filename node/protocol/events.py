@@ -1,24 +1,27 @@
-"""What the protocol core is told, and what it asks for in return.
+"""The inputs of the protocol core (events) and its outputs (effects).
 
 The model.  A server of the ensemble is a state machine: `Server.step(now, event)` returns a list of effects.  The core
-has no sockets, files, threads, clock reads or randomness; a *world* has them, and there are three: the TCP agent, the
-simulator and the replayer.
+has no sockets, files, threads, clock reads or randomness.  Its *driver* has them: the TCP agent, the simulator or the
+replayer.
 
-The rules of every world:
+The rules of every driver:
 
 1.  `now` is an integer number of nanoseconds on the server's own monotonic clock.  It never decreases.
-2.  Effects are performed one at a time, in their order, and a storage effect is durable (fsynced) before the next
-    effect is begun.  So `[StoreEpoch(...), Send(...)]` is the protocol's "on disk before it is said", and a crash may
-    fall between any two effects.
-3.  A storage effect that fails ends the server (fail-stop): the rest of the effects are not performed.
-4.  Connections have ids.  The core numbers the connections that it dials 1, 3, 5, ...; the world numbers those that
-    it accepts 2, 4, 6, ...  An id is never used twice in the life of a server process.
+2.  Effects are performed one at a time, in order, and a storage effect is durable (fsynced) before the next effect
+    starts.  So `[StoreEpoch(...), Send(...)]` means "on disk before it is sent", and a crash may fall between any two
+    effects.
+3.  A storage effect that fails stops the server (fail-stop): the remaining effects are not performed.
+4.  Connections have ids.  The core numbers the connections that it dials 1, 3, 5, ...; the driver numbers those that
+    it accepts 2, 4, 6, ...  A server process never uses an id twice.
 5.  A `Dial` is answered exactly once, by `Connected` or `Lost`.  A connection that was up ends with exactly one `Lost`,
-    whoever ended it, except that `HangUp` is final: nothing more is told about that connection.
-6.  A timer that was set is told once, by `TimerDue`, not before its time, unless it was set again or cancelled.
+    whoever closed it, except that `HangUp` is final: no more events arrive for that connection.
+6.  A timer fires once, as `TimerDue`, and not before its time, unless it was set again or canceled.
 
-Example: server 1 hears that its dial to server 3 succeeded.  Its sid is the smaller one, so it introduces itself and
-hangs up, and waits to be dialled back:
+A journal holds a digest of the `repr` of each step's effects.  Old journals therefore replay only while the names of
+these classes and fields, and the text of the core's log lines and reasons, stay as they are.
+
+Example: server 1's dial to server 3 succeeds.  Its sid is the smaller one, so it introduces itself, hangs up, and waits
+for server 3 to dial back:
 
     step(now, Connected(conn=1))  ->  [Send(1, InitialMessage(V1, 1, (("10.0.0.1", 3888),))), HangUp(1)]
 """
@@ -33,7 +36,7 @@ from onethrone.node.wire.messages import Address, Message, Txn, Value
 
 
 class Accepted(Value):
-    """Somebody dialled our `port`.  The agent tells it with the first whole message: not of silent strangers."""
+    """A peer dialed our `port`.  The agent delivers this with the first whole message, so not for silent peers."""
 
     _fields = ("conn", "port")
     __slots__ = _fields
@@ -54,7 +57,7 @@ class Connected(Value):
 
 
 class Received(Value):
-    """A whole, well-formed message arrived.  Bad bytes never get here: the world closes that connection (`Lost`)."""
+    """A whole, well-formed message arrived.  On bad bytes, the driver closes the connection instead (`Lost`)."""
 
     _fields = ("conn", "message")
     __slots__ = _fields
@@ -65,7 +68,7 @@ class Received(Value):
 
 
 class Lost(Value):
-    """A dial failed, or a connection ended: closed or reset by the peer, or bad bytes on it (`reason` says)."""
+    """A dial failed, or a connection ended: closed or reset by the peer, or because of bad bytes."""
 
     _fields = ("conn", "reason")
     __slots__ = _fields
@@ -76,7 +79,7 @@ class Lost(Value):
 
 
 class TimerDue(Value):
-    """The timer's time has come."""
+    """A timer fired."""
 
     _fields = ("name",)
     __slots__ = _fields
@@ -100,7 +103,7 @@ class ClientRequest(Value):
 
 
 class StepDown(Value):
-    """Somebody asks this server to give up the lead, if it has it."""
+    """A request to step down, if this server leads."""
 
 
 Event = Union[Accepted, Connected, Received, Lost, TimerDue, ClientRequest, StepDown]
@@ -143,7 +146,7 @@ class HangUp(Value):
 
 
 class SetTimer(Value):
-    """Tell `TimerDue(name)` at `due` (ns); replaces an earlier setting; `due` None cancels."""
+    """Deliver `TimerDue(name)` at `due` (ns), in place of any earlier time.  A `due` of None cancels the timer."""
 
     _fields = ("name", "due")
     __slots__ = _fields
@@ -214,7 +217,7 @@ class Reply(Value):
 class Report(Value):
     """A state transition, with its evidence: `op_value` is the value of a history op whose `f` is "state".
 
-    `granted` is the vote that this server gave last in its life.  It is not one of the fields, since the journals of
+    `granted` is the last epoch that this process granted.  It is not one of the fields, since the journals of
     version 0.1 hold digests of effects without it.
     """
 
@@ -242,13 +245,16 @@ class Log(Value):
 
 
 class Reached(Value):
-    """A rare branch of the protocol was taken (a coverage mark); only simulations and tests look at it."""
+    """The core reached a coverage point: a rare branch of the protocol.  Only simulations and tests use it."""
 
-    _fields = ("mark",)
+    _fields = ("point",)
     __slots__ = _fields
 
-    def __init__(self, mark: str) -> None:
-        self.mark = mark
+    def __init__(self, point: str) -> None:
+        self.point = point
+
+    def __repr__(self) -> str:
+        return "Reached(mark=%r)" % self.point  # as the digests in journals spell it
 
 
 Effect = Union[

@@ -1,23 +1,46 @@
-"""From an election that was won to an established leader: the new epoch and the promises for it (protocol section 5.3).
+"""Leading: discovery, synchronization, broadcast, and knowing when to stop (protocol sections 5.3 to 5.8).
 
-The model.  A server that won an election is a *prospective* leader: another one may have won it too.
+*Discovery.*  A server that won an election is a *prospective* leader: another one may have won it too.
 
-1.  Learners report which epoch they have accepted.  When they and we ourselves are a quorum, the new epoch is one above
-    all of theirs and ours.  It is on our disk before anybody is told.
-2.  They promise it, and report how good their history is (current epoch, last zxid).  A learner whose history is better
-    than ours is sent away.
+1.  Learners report which epoch they have accepted.  When they and we are a quorum, the new epoch is one above all of
+    theirs and ours.  It is on our disk before we send it.
+2.  They promise it, and report their history (current epoch, last zxid).  We disconnect a learner whose history is
+    ahead of ours.
 3.  When those who promised, and we, are a quorum, we are the *established* leader of the epoch.  Any other server that
     tries for it needs one that has promised already, and each server promises an epoch once.
-4.  An accepted epoch counts up to `MAX_EPOCH_JUMP` above ours.  No ensemble tries more epochs in vain and then elects
-    us; a greater one is refused, and nobody steps down for it.  ZooKeeper believes any number, and one packet can lead
-    it to an epoch in which no server can follow.  A smaller jump does cause an election (`is_shut_out`).
-5.  A voter counts once, whatever connections it has, and only members of the quorum count.
-6.  Each wait for a quorum ends after initLimit.  Then, or when the quorum cannot come about any more, we give up.
+4.  We refuse a learner whose accepted epoch is more than `MAX_EPOCH_JUMP` above ours, and do not step down for it: no
+    ensemble fails that many epochs and then elects us.  ZooKeeper believes any number, so one packet can push it to an
+    epoch in which no server can follow.  A smaller jump does cause an election (`is_shut_out`).
+5.  A voter counts once, however many connections it has, and only voters count.
+6.  Each wait for a quorum ends after initLimit.  Then, or when a quorum has become impossible, we give up.
 
-Example, servers 1 and 3 of three, 3 elected, both at epoch 4:
+*Synchronization.*
+
+7.  Each learner receives what its history lacks, drops what ours lacks, and then receives NEWLEADER.
+8.  When a quorum has acknowledged NEWLEADER, our whole history is committed, and we start to serve.
+
+*Broadcast.*  Each request becomes a transaction, with the next zxid of the epoch.
+
+9.  We send it to all followers (PROPOSAL) and log it.  Each follower acknowledges it once it is on disk.
+10. When a quorum has it, and everything before it is committed, we commit it: apply it, send COMMIT to the followers,
+    and INFORM to the observers.
+11. A request that fails becomes a transaction too, an error, so that its answer arrives in order.
+12. A learner receives COMMIT and INFORM only after its UPTODATE: a 3.8 learner that receives one sooner, for what was
+    proposed before NEWLEADER, dies of a null dereference (trap 8, ZOOKEEPER-4394).
+
+*Liveness.*
+
+13. Twice a tick we send a PING to each learner, and disconnect those that have been silent for too long.
+14. Once a tick we count the voters that are still connected.  Without a quorum we stop leading, and everybody looks for
+    a leader: another one may have been elected already.
+
+Example, servers 1 and 3 of three, 3 elected, both at epoch 4 with the same history:
 
     FOLLOWERINFO(4)  ->  [StoreEpoch("acceptedEpoch", 5), Report, Send(LEADERINFO(5))]
-    ACKEPOCH(4, z)   ->  [StoreEpoch("currentEpoch", 5), Report(established), ...]
+    ACKEPOCH(4, z)   ->  [StoreEpoch("currentEpoch", 5), Report(established), Send(DIFF), Send(NEWLEADER(5))]
+    ACK(5<<32)       ->  [Report(broadcast), Send(UPTODATE)]
+    a client's write ->  [Send(PROPOSAL), AppendTxns(...)]
+    ACK              ->  [Send(COMMIT), Reply]
 """
 
 from __future__ import annotations
@@ -38,6 +61,7 @@ from onethrone.node.protocol.core import (
 )
 from onethrone.node.protocol.events import ClientRequest, Durable, HangUp, Send
 from onethrone.node.protocol.learner import LearnerLayer
+from onethrone.node.protocol.transactions import PendingRequest
 from onethrone.node.wire import packets
 from onethrone.node.wire.jute import WireError
 from onethrone.node.wire.messages import (
@@ -106,7 +130,7 @@ class Outstanding:
 
 @dataclass
 class LeaderState:
-    """One attempt to lead.  `epoch` is -1 until a quorum was heard of.  Times in ns."""
+    """One attempt to lead.  `epoch` is -1 until we know an accepted epoch.  Times in ns."""
 
     started_at: int
     deadline: int
@@ -130,7 +154,7 @@ class LeaderState:
     """In zxid order."""
     syncs: List[Tuple[int, int, int, int]] = field(default_factory=list)
     """sync requests: (zxid to be committed first, connection or 0 for our own client, session, cxid)."""
-    waiting: List[Tuple[int, int, int]] = field(default_factory=list)
+    waiting: List[PendingRequest] = field(default_factory=list)
     """Requests of our own clients: (session, cxid, type)."""
     created: Set[str] = field(default_factory=set)
     """Paths whose creation is outstanding."""
@@ -221,15 +245,15 @@ class LeaderLayer(LearnerLayer):
             self.send_leader_info(leading, conn)
 
     def is_shut_out(self, leading: LeaderState, sid: int, accepted: int) -> bool:
-        """Has a member accepted an epoch above ours, of an attempt to lead that came to nothing?
+        """Has a member accepted an epoch above ours, from a failed attempt to lead?
 
-        It would refuse our epoch for as long as we lead.  ZooKeeper leaves it out in the cold; we elect again, once,
+        It would refuse our epoch for as long as we lead.  ZooKeeper shuts it out; we elect again, once,
         and the next epoch is above all that anybody has accepted.
         """
         return accepted > leading.epoch and self.config.member(sid) is not None
 
     def on_accepted_epoch(self, leading: LeaderState, sid: int, accepted: int) -> None:
-        """getEpochToPropose: one above whatever anybody has accepted; fixed when a quorum, and we, have told."""
+        """getEpochToPropose: one above every accepted epoch; fixed once a quorum, including us, has reported."""
         if self.config.member(sid) is not None and accepted >= leading.epoch:
             leading.epoch = self.epoch_above(accepted)
         if sid in self.voters:
@@ -246,7 +270,7 @@ class LeaderLayer(LearnerLayer):
         return self.sid in sids and self.is_quorum(sids)
 
     def propose_epoch(self, leading: LeaderState) -> None:
-        """On our disk before anybody is told (ZOOKEEPER-1291)."""
+        """Store the epoch before sending it (ZOOKEEPER-1291)."""
         if leading.epoch > MAX_EPOCH:
             self.stop_leading("epoch %d would be above the last one, %d" % (leading.epoch, MAX_EPOCH))
             return
@@ -294,11 +318,11 @@ class LeaderLayer(LearnerLayer):
         ZooKeeper waits for others until initLimit ends.  If those who are here would be a quorum but for such servers,
         we give up at once: everybody will promise the next epoch.
         """
-        if handler.sid not in self.voters or handler.sid in leading.epoch_acks:  # that promise was heard, and counts
+        if handler.sid not in self.voters or handler.sid in leading.epoch_acks:  # that promise arrived, and counts
             return
         leading.minus_one.add(handler.sid)
-        here = {self.sid} | {h.sid for h in leading.handlers.values()}
-        if self.is_quorum(here) and not self.is_quorum(here - leading.minus_one):
+        connected = {self.sid} | {h.sid for h in leading.handlers.values()}
+        if self.is_quorum(connected) and not self.is_quorum(connected - leading.minus_one):
             self.reached("epoch-burnt")
             self.stop_leading("epoch %d was promised before, by servers that we need" % leading.epoch)
 
@@ -346,7 +370,7 @@ class LeaderLayer(LearnerLayer):
             self.reached("disloyal-voters")
             self.stop_leading("Quit leading due to voter changed mind.", {"looking": sorted(leading.looking)})
 
-    # ---- synchronisation (section 5.5) -----------------------------------------------------------------------------
+    # ---- synchronization (section 5.5) -----------------------------------------------------------------------------
 
     def synchronize(self, leading: LeaderState, conn: int, handler: LearnerHandler) -> None:
         """Send what makes the learner's history ours, then NEWLEADER (syncFollower)."""
@@ -589,7 +613,7 @@ class LeaderLayer(LearnerLayer):
         else:
             self.log("WARN", "unexpected quorum packet %s from %d" % (PACKET_NAMES.get(kind, kind), handler.sid))
 
-    # ---- who is still there (section 5.8) --------------------------------------------------------------------------
+    # ---- liveness (section 5.8) ------------------------------------------------------------------------------------
 
     def on_leader_timer(self) -> None:
         """Twice a tick: pings, silent learners, deadlines; and once a tick, the quorum."""
@@ -606,16 +630,16 @@ class LeaderLayer(LearnerLayer):
         if self.phase != BROADCAST:
             if leading.deadline <= self.now:
                 self.reached("no-quorum-in-time")
-                self.stop_leading(self.overdue(leading))
+                self.stop_leading(self.timeout_reason(leading))
         elif leading.half_ticks % 2 == 0:
             self.check_quorum(leading)
 
-    def overdue(self, leading: LeaderState) -> str:
+    def timeout_reason(self, leading: LeaderState) -> str:
         if self.phase == SYNCHRONIZATION:
             sids = sorted(leading.newleader_acks)
             return "Waiting for a quorum of followers, only synced with sids: %s" % sids
-        what = "epoch to be acked by quorum" if leading.proposed else "epoch from quorum"
-        return "Timeout while waiting for %s" % what
+        awaited = "epoch to be acked by quorum" if leading.proposed else "epoch from quorum"
+        return "Timeout while waiting for %s" % awaited
 
     def drop_silent_learners(self, leading: LeaderState) -> None:
         for conn, handler in list(leading.handlers.items()):
@@ -639,11 +663,11 @@ class LeaderLayer(LearnerLayer):
             self.stop_leading(reason, {"synced": sorted(synced)})
 
     def still_leads(self, synced: Set[int]) -> bool:
-        """Without a quorum that we heard from lately, somebody else may lead by now."""
+        """Without a quorum that answered lately, another server may lead by now."""
         return self.is_quorum(synced)
 
     def synced_servers(self, leading: LeaderState) -> Set[int]:
-        """We, and voters that we heard from in time.  A connection that has not said whose it is never counts."""
+        """We, and the voters that answered in time.  A connection that has not identified itself never counts."""
         return {self.sid} | {h.sid for h in leading.handlers.values() if h.sid in self.voters}
 
     # ---- the end ---------------------------------------------------------------------------------------------------

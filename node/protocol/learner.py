@@ -1,4 +1,4 @@
-"""Following a leader: discovery, synchronisation, broadcast (Learner, Follower, Observer; protocol section 5).
+"""Following a leader: discovery, synchronization, broadcast (Learner, Follower, Observer; protocol section 5).
 
 The model, in the learner's packets to its leader, and what is on disk before each:
 
@@ -18,12 +18,12 @@ The model, in the learner's packets to its leader, and what is on disk before ea
 3.  Of the log, only what contradicts the leader's history is rewritten: what was acknowledged once is never off the
     disk, not even between two writes.
 4.  Nothing is applied to the tree before UPTODATE.
-5.  A silent leader is left: after initLimit ticks until NEWLEADER, after syncLimit ticks from then on.  A leader whose
-    connection is lost is left at once.  Then the server is LOOKING again.
+5.  A learner leaves a silent leader: after initLimit ticks until NEWLEADER, after syncLimit ticks from then on.  It
+    leaves at once when the connection is lost.  Then the server is LOOKING again.
 
 Observers do the same with OBSERVERINFO, and get INFORM where followers get PROPOSAL and COMMIT.
 
-Example, a follower that accepted epoch 4 and hears of epoch 5:
+Example, a follower that accepted epoch 4 and is offered epoch 5:
 
     LEADERINFO(5)  ->  [StoreEpoch("acceptedEpoch", 5), Report, Send(ACKEPOCH(4, last zxid))]
 """
@@ -109,7 +109,7 @@ class LearnerState:
 
 
 class LeaderMisbehaved(Exception):
-    """A packet that cannot come here."""
+    """The leader sent a packet that the protocol does not allow here."""
 
 
 class LearnerLayer(TransactionLayer):
@@ -166,7 +166,7 @@ class LearnerLayer(TransactionLayer):
             self.dial_leader(self.learning)
 
     def on_silence_timer(self) -> None:
-        """The read time-out (section 5.8): looked at when it could be over, not set anew with each packet."""
+        """The read time-out (section 5.8): checked when it could have expired, not reset with each packet."""
         learning = self.learning
         if learning is None or not learning.connected:
             return
@@ -233,39 +233,27 @@ class LearnerLayer(TransactionLayer):
         self.send_to_leader(ACKEPOCH, self.database.last_zxid, packets.encode_int32(answer))
 
     def may_promise(self, epoch: int) -> bool:
-        """Nothing below what was promised once."""
+        """Never accept an epoch below one that was promised."""
         return epoch >= self.accepted_epoch
 
     def promise_epoch(self, epoch: int) -> int:
-        """On disk before it is answered; what is answered: our current epoch, or -1 if the promise was given before."""
+        """Store the epoch.  Returns the answer for ACKEPOCH: our current epoch, or -1 if we had promised it before."""
         if epoch == self.accepted_epoch:
             self.reached("epoch-answered-minus-one")
             return -1
         self.store_accepted_epoch(epoch)
         return self.current_epoch
 
-    # ---- synchronisation (section 5.6) -----------------------------------------------------------------------------
+    # ---- synchronization (section 5.6) -----------------------------------------------------------------------------
 
     def on_sync_packet(self, learning: LearnerState, packet: QuorumPacket) -> None:
         kind = packet.type
         if not learning.sync:
-            if kind not in (DIFF, TRUNC, SNAP):
-                raise LeaderMisbehaved("%s where DIFF, TRUNC or SNAP belongs" % PACKET_NAMES.get(kind, kind))
-            self.expect_epoch_of(packet.zxid)
-            learning.sync = PACKET_NAMES[kind]
-            learning.sync_zxid = self.sync_point(kind, packet.zxid)
-            learning.commit_to = learning.sync_zxid
+            self.on_sync_start(learning, packet)
         elif learning.sync == "SNAP" and learning.stream is None:
             raise LeaderMisbehaved("%s where a snapshot belongs" % PACKET_NAMES.get(kind, kind))
         elif kind in (PROPOSAL, INFORM):
-            txn = packets.decode_txn(packet.data)
-            self.expect_epoch_of(txn.zxid)
-            before = learning.proposals[-1].zxid if learning.proposals else learning.sync_zxid
-            if not learning.synced and txn.zxid <= before:
-                raise LeaderMisbehaved("transaction 0x%x after 0x%x" % (txn.zxid, before))
-            learning.proposals.append(txn)
-            if kind == INFORM:
-                learning.commit_to = max(learning.commit_to, txn.zxid)
+            self.on_sync_txn(learning, packet)
         elif kind == COMMIT:
             learning.commit_to = max(learning.commit_to, packet.zxid)
         elif kind == NEWLEADER and not learning.synced:
@@ -277,18 +265,37 @@ class LearnerLayer(TransactionLayer):
         else:
             raise LeaderMisbehaved("%s in the synchronisation" % PACKET_NAMES.get(kind, kind))
 
+    def on_sync_start(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        kind = packet.type
+        if kind not in (DIFF, TRUNC, SNAP):
+            raise LeaderMisbehaved("%s where DIFF, TRUNC or SNAP belongs" % PACKET_NAMES.get(kind, kind))
+        self.expect_epoch_of(packet.zxid)
+        learning.sync = PACKET_NAMES[kind]
+        learning.sync_zxid = self.sync_point(kind, packet.zxid)
+        learning.commit_to = learning.sync_zxid
+
+    def on_sync_txn(self, learning: LearnerState, packet: QuorumPacket) -> None:
+        txn = packets.decode_txn(packet.data)
+        self.expect_epoch_of(txn.zxid)
+        previous = learning.proposals[-1].zxid if learning.proposals else learning.sync_zxid
+        if not learning.synced and txn.zxid <= previous:
+            raise LeaderMisbehaved("transaction 0x%x after 0x%x" % (txn.zxid, previous))
+        learning.proposals.append(txn)
+        if packet.type == INFORM:
+            learning.commit_to = max(learning.commit_to, txn.zxid)
+
     def expect_epoch_of(self, zxid: int) -> None:
-        """No transaction is of an epoch that there is not; a bug may make it later than its leader's."""
+        """Reject a zxid outside the range of epochs.  With a planted bug, it may be above the leader's epoch."""
         if not 0 <= epoch_of(zxid) <= MAX_EPOCH:
             raise LeaderMisbehaved("zxid 0x%x is of no epoch" % zxid)
 
     def sync_point(self, kind: int, zxid: int) -> int:
-        """Up to where the leader's history is ours, before what it will send now."""
+        """The last zxid that our history shares with the leader's.  The leader sends what follows it."""
         if kind == SNAP:
             return zxid
         last = self.database.last_zxid
         if kind == DIFF:
-            # The zxid of a DIFF is the leader's last; what it sends comes after what we said was our last.
+            # The zxid of a DIFF is the leader's last; what it sends follows the last zxid that we reported.
             return last
         if zxid == last:
             return last
@@ -330,21 +337,21 @@ class LearnerLayer(TransactionLayer):
         self.send_to_leader(ACK, zxid)
 
     def adopt_history(self, learning: LearnerState) -> None:
-        sent = learning.proposals
+        received = learning.proposals
         if learning.stream is not None:
-            self.replace(learning.sync_zxid, learning.stream, learning.nodes, tuple(sent))
+            self.replace(learning.sync_zxid, learning.stream, learning.nodes, tuple(received))
             learning.stream = b""
         else:
-            ours = self.database.after(learning.sync_zxid)
-            same = 0
-            while same < len(sent) and same < len(ours) and sent[same] == ours[same]:
-                same += 1
-            if same < len(ours):
+            logged = self.database.after(learning.sync_zxid)
+            shared = 0
+            while shared < len(received) and shared < len(logged) and received[shared] == logged[shared]:
+                shared += 1
+            if shared < len(logged):
                 self.reached("history-differs")
-                point = ours[same - 1].zxid if same else learning.sync_zxid
+                point = logged[shared - 1].zxid if shared else learning.sync_zxid
                 self.truncate(point)
-            self.append(tuple(sent[same:]))
-        learning.unacked = [txn.zxid for txn in sent if txn.zxid > learning.commit_to]
+            self.append(tuple(received[shared:]))
+        learning.unacked = [txn.zxid for txn in received if txn.zxid > learning.commit_to]
         learning.proposals = []
 
     def on_up_to_date(self, learning: LearnerState) -> None:

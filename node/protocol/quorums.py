@@ -2,7 +2,7 @@
 
 A verifier knows the voters and their weights, and two things follow from it: whether a set of sids is a quorum, and who
 may be voted for (a server of weight 0 never wins).  Any two quorums of one verifier share a voter; every safety
-argument of the protocol stands on that.  Sids that are not voters are skipped: no caller can count an observer.
+argument of the protocol relies on that.  Sids that are not voters are skipped: no caller can count an observer.
 
 - Majority: more than half of the voters.
 - Hierarchical: the voters are in groups, a server has a weight.  A group is carried by more than half of its weight,

@@ -1,4 +1,4 @@
-"""`Server`: one server of the ensemble, whole.  `start`, then `step` for each event; both return effects (`events.py`).
+"""`Server`: one server of the ensemble.  Call `start`, then `step` for each event; both return effects (`events.py`).
 
 Example, a server that is alone in its ensemble and needs nobody:
 
@@ -60,7 +60,7 @@ class Server(LeaderLayer):
     # ---- events ----------------------------------------------------------------------------------------------------
 
     def start(self, now: int) -> List[Effect]:
-        """The server process has started; its disk is as `durable` said."""
+        """The server process has started; its disk holds `durable`."""
         self.now = now
         self.look_for_leader("started")
         return self.take_effects()
@@ -127,7 +127,7 @@ class Server(LeaderLayer):
             self.on_snapshot(self.learning, message)
 
     def on_first_packet(self, conn: int, packet: QuorumPacket) -> None:
-        """A learner comes.  While we are LOOKING it is held: it may have counted the votes sooner than we did."""
+        """A learner connects.  While we are LOOKING it is held: it may have counted the votes sooner than we did."""
         pending = self.pending[conn]
         if pending.port != QUORUM or packet.type not in (FOLLOWERINFO, OBSERVERINFO) or pending.held is not None:
             self.refuse(conn, "its first packet is %s" % packet.type)
@@ -177,7 +177,7 @@ class Server(LeaderLayer):
             self.refuse(conn, "we follow server %d" % self.vote.leader)
         self.follow()
 
-    # ---- what is said of this server -------------------------------------------------------------------------------
+    # ---- the state that we report ----------------------------------------------------------------------------------
 
     def reported_vote(self) -> Vote:
         return self.proposal if self.role == LOOKING else self.vote
@@ -201,7 +201,7 @@ class Server(LeaderLayer):
 
     @property
     def learners(self) -> Dict[int, str]:
-        """A leader's connected learners: sid to what is waited for from them ("synced" in service)."""
+        """A leader's connected learners: the sid, and what we wait for ("synced" in service)."""
         return {} if self.leading is None else {h.sid: h.waits_for for h in self.leading.handlers.values()}
 
     @property

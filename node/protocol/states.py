@@ -7,7 +7,7 @@ the core: the method that makes it, and when it does.
     state, or in two states that this table connects.
 2.  A server that dies leaves any state.  It starts again in LOOKING; that is a new server, and no transition.
 
-Nothing in the core reads this table.  Tests hold it against simulated runs: every transition that happens is in it,
+Nothing in the core reads this table.  Tests compare it with simulated runs: every transition that happens is in it,
 and every transition in it happens.
 
 Example: `python -m onethrone.node.protocol.states > docs/states.md`
@@ -50,7 +50,7 @@ STATES: Dict[ServerState, str] = {
         "Established: a quorum has promised its epoch.  Makes the learners' histories its own.  At most initLimit."
     ),
     ServerState(LEADING, BROADCAST): (
-        "Serves clients.  Counts once a tick whether it has heard from a quorum within syncLimit."
+        "Serves clients.  Checks once a tick that a quorum has answered within syncLimit."
     ),
     ServerState(FOLLOWING, DISCOVERY): (
         "Connects to the elected leader (at most a second or a tick), sends its accepted epoch, and waits for the "
@@ -65,7 +65,7 @@ STATES: Dict[ServerState, str] = {
     ): "Serves clients.  Logs and acknowledges proposals.  At most syncLimit of silence.",
     ServerState(OBSERVING, DISCOVERY): "As a follower, but its accepted epoch counts for no quorum.",
     ServerState(OBSERVING, SYNCHRONIZATION): "As a follower, but its promise counts for no quorum.",
-    ServerState(OBSERVING, BROADCAST): "Serves clients.  Hears of transactions when they are committed.",
+    ServerState(OBSERVING, BROADCAST): "Serves clients.  Receives transactions when they are committed.",
 }
 
 
@@ -74,7 +74,7 @@ def _transitions() -> List[Transition]:
         {role: ServerState(role, phase) for role in (FOLLOWING, OBSERVING, LEADING)}
         for phase in (DISCOVERY, SYNCHRONIZATION, BROADCAST)
     ]
-    elected = "a quorum stands for %s for 200 ms, or says that it follows %s"
+    elected = "a quorum votes for %s for 200 ms, or says that it follows %s"
     table = [
         Transition(None, ELECTING, "look_for_leader", "the server process starts"),
         Transition(ELECTING, discovery[LEADING], "decide", elected % ("it", "it")),
@@ -95,7 +95,7 @@ def _transitions() -> List[Transition]:
             broadcast[LEADING],
             ELECTING,
             "stop_leading",
-            "no quorum was heard from within syncLimit, or no zxid is left",
+            "no quorum answered within syncLimit, or no zxid is left",
         ),
     ]
     for role in (FOLLOWING, OBSERVING):
@@ -106,12 +106,12 @@ def _transitions() -> List[Transition]:
             ),
             Transition(synchronization[role], broadcast[role], "on_up_to_date", "UPTODATE"),
         ]
-        for state, why in (
+        for state, reason in (
             (discovery[role], "the leader cannot be reached, is silent or lost, or its epoch is too low"),
-            (synchronization[role], "the leader is silent or lost, or sends what it cannot send"),
-            (broadcast[role], "the leader is silent or lost, or sends what it cannot send"),
+            (synchronization[role], "the leader is silent or lost, or violates the protocol"),
+            (broadcast[role], "the leader is silent or lost, or violates the protocol"),
         ):
-            table.append(Transition(state, ELECTING, "stop_following", why))
+            table.append(Transition(state, ELECTING, "stop_following", reason))
     return table
 
 
@@ -137,7 +137,7 @@ def _mermaid() -> List[str]:
 
 
 def page() -> str:
-    """`docs/states.md`, whole."""
+    """The text of `docs/states.md`."""
     lines = [
         "# The states of a server",
         "",
@@ -151,7 +151,7 @@ def page() -> str:
         "",
         "| State | What the server does there, and for how long |",
         "| --- | --- |",
-        *("| %s | %s |" % (name(state), what.replace("  ", " ")) for state, what in STATES.items()),
+        *("| %s | %s |" % (name(state), description.replace("  ", " ")) for state, description in STATES.items()),
         "",
         "| From | To | Rule | When |",
         "| --- | --- | --- | --- |",

@@ -1,16 +1,15 @@
 """What a leader and a learner both do with transactions: store them, apply them, and answer the clients who sent them.
 
-The model.  `Learner` and `ProspectiveLeader` are siblings over this layer, and know nothing of each other: a learner
-gets its transactions from its leader, a leader makes them of requests.  What happens to a transaction after that is the
-same.
+The model.  A learner receives its transactions from its leader, and a leader builds them from requests.  After that,
+both treat them alike.
 
-1.  The log on disk and the log in memory change together.  Each change of the database stands beside the effect that
+1.  The log on disk and the log in memory change together.  Each change of the database comes with the effect that
     makes it durable: `append`, `truncate`, `replace`, `compact`.  Nothing else changes the log.
 2.  A transaction is applied to the tree when it is known to be committed, and then answers the client that asked for
     it, if that client is one of ours.  A request is recognised by its session and its cxid.
 3.  A long log is compacted: its older part becomes a snapshot.
 
-Example, a learner that hears the commit of its client's create:
+Example, a learner that receives the commit of its client's create:
 
     append((txn,))          ->  [AppendTxns((txn,))]
     apply(txn.zxid, [...])  ->  [Reply(session, cxid, CREATE, 0, txn.zxid, path)]
@@ -58,7 +57,7 @@ class TransactionLayer(ElectionLayer):
 
         The younger part stays, so that a server that comes back soon needs no snapshot.  All servers commit the same
         transaction at the same time, and writing a snapshot takes a while; so each has a limit of its own, and all
-        cut off as much at a time: they take turns.
+        remove the same number of transactions: they compact at different times.
         """
         database, count = self.database, self.config.snap_count
         limit = count + self.sid % 8 * count // 16

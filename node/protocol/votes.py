@@ -3,7 +3,7 @@
 The model.  A vote names a leader, with that leader's last zxid and current epoch, and the round of the voter.
 
 1.  *Order.*  Votes are ordered by (epoch, zxid, sid) of the named leader.  No two different servers compare equal, so
-    servers that have heard the same votes stand for the same one.  The round is not part of the order.
+    servers that have received the same votes adopt the same one.  The round is not part of the order.
 2.  *Equality.*  While one of the two voters is LOOKING, two votes are for the same thing if they agree in everything.
     Between servers that follow or lead, the leader and its epoch decide: an established leader's servers report
     different zxids and rounds (ZOOKEEPER-1732, 1805, 1817).  Votes of different message versions are compared by the
@@ -50,7 +50,7 @@ class Ballot(Value):
         self.version = version
 
     def repeats(self, last: Optional[Ballot]) -> bool:
-        """Is it its voter's `last` ballot once more?  `==` says the same, but looks up each field by its name."""
+        """Is this the same as its voter's `last` ballot?  Faster than `==`, which looks up each field by name."""
         return last is not None and _agree(self, last) and self.state == last.state and self.version == last.version
 
 

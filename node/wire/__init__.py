@@ -1,1 +1,1 @@
-"""The bytes: jute, ZooKeeper's packets, and the frames of the election and quorum ports."""
+"""What travels between servers: the messages, and their bytes (jute, ZooKeeper's packets, the ports' frames)."""

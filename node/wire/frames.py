@@ -44,7 +44,7 @@ V1, V2 = -65536, -65535
 MAX_ADDRESSES = 2048
 MAX_FRAME = 512 * 1024
 MAX_SNAPSHOT = 64 * 1024 * 1024
-"""Longest snapshot stream, in bytes, that a server takes in.  A bound of our own: ZooKeeper has none."""
+"""Longest snapshot stream, in bytes, that a server accepts.  A bound of our own: ZooKeeper has none."""
 SIGNATURE = "BenWasHere"
 
 _NOTIFICATION = struct.Struct(">iqqqq")
@@ -65,7 +65,7 @@ class ElectionDecoder:
 
     @property
     def partial(self) -> bool:
-        """The peer owes us bytes: its initial message, or the rest of a frame."""
+        """Whether we are waiting for the initial message, or for the rest of a frame."""
         return self._expect_initial or bool(self._buffer)
 
     @property
@@ -136,20 +136,20 @@ def decode_notification(payload: bytes) -> Notification:
     state = reader.int32("state")
     if not 0 <= state <= 3:
         raise reader.error("unknown state %d" % state)
-    leader, zxid, electionround = reader.int64("leader"), reader.int64("zxid"), reader.int64("electionEpoch")
+    leader, zxid, round_ = reader.int64("leader"), reader.int64("zxid"), reader.int64("electionEpoch")
     if size == 28:
-        return Notification(state, leader, zxid, electionround, zxid >> 32, 0, None)
+        return Notification(state, leader, zxid, round_, zxid >> 32, 0, None)
     peer_epoch = reader.int64("peerEpoch")
     version = reader.int32("version")
     if size == 40:
-        version = 0  # 3.4.6 and later: ZooKeeper does not look at the version of a message of this length
+        version = 0  # 3.4.6 and later: ZooKeeper ignores the version of a message of this length
     if version < 2:
-        return Notification(state, leader, zxid, electionround, peer_epoch, version, None)
+        return Notification(state, leader, zxid, round_, peer_epoch, version, None)
     length = reader.int32("config length")
     if not 0 <= length <= size:
         raise reader.error("config length %d" % length)
     config = reader.take(length, "config").decode("utf-8", "replace")
-    return Notification(state, leader, zxid, electionround, peer_epoch, version, config)
+    return Notification(state, leader, zxid, round_, peer_epoch, version, config)
 
 
 def _parse_addresses(data: bytes) -> Tuple[Address, ...]:
@@ -203,7 +203,7 @@ class QuorumDecoder:
     """Decodes what a peer sends on a quorum connection.
 
     `expect_snapshot` is for the learner's side: a learner never sends SNAP, so that a leader refuses it, and the 64 MiB
-    of a snapshot are open only to the server that we dialled ourselves.
+    of a snapshot are open only to the server that we dialed ourselves.
     """
 
     def __init__(self, expect_snapshot: bool = True) -> None:
@@ -217,7 +217,7 @@ class QuorumDecoder:
 
     @property
     def partial(self) -> bool:
-        """The peer owes us the rest of a packet or of a snapshot."""
+        """Whether we are waiting for the rest of a packet or of a snapshot."""
         return bool(self._buffer)
 
     @property
@@ -279,18 +279,18 @@ class QuorumDecoder:
         self._position += size
         yield from self._need(self._position)
 
-    def _count(self, what: str) -> Generator[None, None, int]:
+    def _count(self, field: str) -> Generator[None, None, int]:
         """A vector's count: -1 (null) is none; a peer that announces many elements must still send them."""
         count = yield from self._int32()
         if count < -1:
-            raise WireError("quorum stream: %s count %d" % (what, count))
+            raise WireError("quorum stream: %s count %d" % (field, count))
         return max(count, 0)
 
-    def _length(self, what: str) -> Generator[None, None, int]:
+    def _length(self, field: str) -> Generator[None, None, int]:
         """A buffer's length, with the bytes waited for; -1 (null) is 0."""
         size = yield from self._int32()
         if not -1 <= size <= jute.MAX_BUFFER:
-            raise WireError("quorum stream: unreasonable length %d of %s" % (size, what))
+            raise WireError("quorum stream: unreasonable length %d of %s" % (size, field))
         size = max(size, 0)
         yield from self._skip(size)
         return size

@@ -1,4 +1,4 @@
-"""Jute, ZooKeeper's serialisation: big-endian integers; whatever is variable in length has an int32 count before it.
+"""Jute, ZooKeeper's serialization: big-endian integers; whatever is variable in length has an int32 count before it.
 
 int32 and int64 are signed; a boolean is one byte; a buffer is its length (-1 is null) and its bytes; a string is a
 buffer of UTF-8; a vector is its count (-1 is null) and its elements.  Example: the string "ab" is 00000002 6162.
@@ -32,18 +32,18 @@ class Reader:
         self.record = record
 
     @property
-    def left(self) -> int:
+    def remaining(self) -> int:
         return len(self.data) - self.position
 
     def error(self, text: str) -> WireError:
         return WireError("%s: %s (at byte %d of %d)" % (self.record, text, self.position, len(self.data)))
 
     def skip(self, size: int, field: str) -> int:
-        """Passes over the field, and returns where it began."""
+        """Skip the field, and return its offset."""
         position = self.position
         end = position + size
         if end > len(self.data):
-            raise self.error("%s needs %d bytes, %d are left" % (field, size, self.left))
+            raise self.error("%s needs %d bytes, %d are left" % (field, size, self.remaining))
         self.position = end
         return position
 
@@ -83,16 +83,16 @@ class Reader:
     def vector(self, field: str, element: Callable[[Reader], T]) -> List[T]:
         """The elements; null reads as empty.  An element takes at least one byte, which bounds the count."""
         count = self.int32(field)
-        if not -1 <= count <= self.left:
+        if not -1 <= count <= self.remaining:
             raise self.error("%s has the unreasonable count %d" % (field, count))
         return [element(self) for _ in range(count)]
 
     def rest(self) -> bytes:
-        return self.take(self.left, "rest")
+        return self.take(self.remaining, "rest")
 
     def end(self) -> None:
-        if self.left:
-            raise self.error("%d bytes too many" % self.left)
+        if self.remaining:
+            raise self.error("%d bytes too many" % self.remaining)
 
 
 _SMALL: Final = tuple(_INT32.pack(value) for value in range(256))

@@ -1,4 +1,4 @@
-"""What servers say to each other: votes on the election port, packets on the quorum port, and the numbers they carry.
+"""The messages between servers: votes on the election port, packets on the quorum port, and their constants.
 
 The model.  Two servers talk on two ports.  On the election port a connection begins with an `InitialMessage`, then
 carries `Notification`s, each a whole vote.  On the quorum port it carries `QuorumPacket`s, and after a SNAP packet one
@@ -55,10 +55,10 @@ PACKET_NAMES: Final = {
 
 
 class Value:
-    """An event, an effect, a vote, or a frequent message: equal if the class and all fields are.  Nobody changes one.
+    """An event, an effect, a vote, or a frequent message: equal if the class and all fields are.  Never modify one.
 
-    Named tuples would say the same in fewer lines, but take twice as long to make (0.6 and 1.0 us; compiled, 0.1 and
-    1.0), and a simulated minute makes 15,000 of them.
+    Named tuples would need fewer lines, but take twice as long to create (0.6 and 1.0 us; compiled, 0.1 and
+    1.0), and a simulated minute creates 15,000 of them.
     """
 
     __slots__ = ()

@@ -256,7 +256,7 @@ _OPEN_ACL_AND_STAT: Final = jute.int64(-1) + bytes(60)
 
 
 def decode_snapshot(stream: bytes) -> Dict[str, bytes]:
-    """The nodes of a stream, with the root as "/".  Sessions, ACLs and stats are passed over."""
+    """The nodes of a stream, with the root as "/".  Sessions, ACLs and stats are skipped."""
     reader = Reader(stream, "snapshot")
     reader.vector("sessions", lambda r: r.take(12, "session"))
     reader.vector("ACLs", lambda r: (r.int64("acl id"), r.vector("acl", _acl)))

@@ -45,7 +45,7 @@ class Storm:
         world.heal()
         for sid, host in world.hosts.items():
             host.crash_in = None
-            world.resume(sid, host.life)
+            world.resume(sid, host.incarnation)
         world.start_all()
         self.settle()
         return world

@@ -126,7 +126,7 @@ class Ledger:
 
     def __init__(self) -> None:
         self.timers: dict[str, int] = {}
-        self.dialled = 0
+        self.dialed = 0
         self.hung_up: set[int] = set()
 
     def check(self, server: Server, effects: list[Effect]) -> None:
@@ -151,16 +151,16 @@ class Ledger:
 
     def check_effect(self, effect: Effect) -> None:
         if isinstance(effect, Send):
-            assert effect.conn not in self.hung_up, f"said after hanging up: {effect}"
+            assert effect.conn not in self.hung_up, f"sent after hanging up: {effect}"
             frames.encode(effect.message)
         elif isinstance(effect, HangUp):
             assert effect.conn not in self.hung_up, f"hung up twice: {effect}"
             self.hung_up.add(effect.conn)
         elif isinstance(effect, Dial):
-            assert effect.conn == 2 * self.dialled + 1, "we number the connections that we dial 1, 3, 5, ..."
-            self.dialled += 1
+            assert effect.conn == 2 * self.dialed + 1, "we number the connections that we dial 1, 3, 5, ..."
+            self.dialed += 1
         elif isinstance(effect, Reached):
-            assert effect.mark in all_points()
+            assert effect.point in all_points()
         elif isinstance(effect, Log):
             assert effect.level in {"INFO", "WARN", "ERROR"}
         elif isinstance(effect, Report):

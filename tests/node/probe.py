@@ -121,7 +121,7 @@ class Probe:
             self.connect(sid)
         return self.step(Received(self.conns[sid], Notification(state, leader, zxid, round, epoch, version, config)))
 
-    def told(self, sid: int, effects: list[Effect] | None = None) -> list[Notification]:
+    def notifications(self, sid: int, effects: list[Effect] | None = None) -> list[Notification]:
         """The notifications sent to `sid`."""
         among = self.effects if effects is None else effects
         return [
@@ -174,8 +174,8 @@ class Probe:
     def hung_up(self, conn: int) -> bool:
         return HangUp(conn) in self.effects
 
-    def marks(self) -> set[str]:
-        return {e.mark for e in self.effects if isinstance(e, Reached)}
+    def coverage_points(self) -> set[str]:
+        return {e.point for e in self.effects if isinstance(e, Reached)}
 
     def reports(self) -> list[dict[str, Any]]:
         return [e.value for e in self.effects if isinstance(e, Report)]

@@ -101,7 +101,7 @@ class CrashingOs:
         self.synced_size.pop(os.readlink(f"/proc/self/fd/{fd}"), None)
 
 
-LIFE: list[StorageEffect] = [
+STORAGE_STEPS: list[StorageEffect] = [
     StoreEpoch("acceptedEpoch", 1),
     StoreEpoch("currentEpoch", 1),
     AppendTxns((txn(0x100000001), txn(0x100000002))),
@@ -124,7 +124,7 @@ def live(
     folder: Path,
     monkeypatch: pytest.MonkeyPatch,
     crash: tuple[int, float, bool],
-    life: list[StorageEffect] = LIFE,
+    incarnation: list[StorageEffect] = STORAGE_STEPS,
     unsynced: tuple[str, ...] = (),
 ) -> tuple[int, bool]:
     """Runs the life until the crash; how many of its effects were done, and whether it came to its end."""
@@ -134,9 +134,9 @@ def live(
         try:
             storage = Storage(str(folder), lambda level, text: None, unsynced)
             storage.load()
-            for done, effect in enumerate(life):  # noqa: B007 - it is looked at when the crash comes
+            for done, effect in enumerate(incarnation):  # noqa: B007 - it is looked at when the crash comes
                 storage.perform(effect)
-            return len(life), True
+            return len(incarnation), True
         except Crash:
             return max(done, 0), False
         finally:

@@ -37,10 +37,10 @@ class Names:
     """What the system's resolver knows.  A name that it does not know is an error, as with DNS."""
 
     def __init__(self) -> None:
-        self.known: dict[str, list[str]] = {}
+        self.addresses_of: dict[str, list[str]] = {}
         self.answers = threading.Event()
         self.answers.set()
-        self.asked: list[str] = []
+        self.lookups: list[str] = []
         self.prompt: set[str] = set()
         """Names that are answered whether `answers` is set or not."""
         self.over = 0
@@ -51,20 +51,20 @@ class Names:
         digits_only = kwargs.get("flags", 0) & socket.AI_NUMERICHOST
         if digits_only or not isinstance(host, str) or not host.startswith("zk"):
             return self._real(host, port, *args, **kwargs)
-        self.asked.append(host)
+        self.lookups.append(host)
         if host not in self.prompt:
             self.answers.wait(DEADLINE_S)
             self.over += 1
-        if host not in self.known:
+        if host not in self.addresses_of:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-        return [found for name in self.known[host] for found in self._real(name, port, *args, **kwargs)]
+        return [results for name in self.addresses_of[host] for results in self._real(name, port, *args, **kwargs)]
 
 
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> Names:
-    it = Names()
-    monkeypatch.setattr(socket, "getaddrinfo", it.getaddrinfo)
-    return it
+    instance = Names()
+    monkeypatch.setattr(socket, "getaddrinfo", instance.getaddrinfo)
+    return instance
 
 
 @contextlib.contextmanager
@@ -82,9 +82,9 @@ def dropping(host: str, port: int) -> Iterator[None]:
 class World:
     def __init__(self, host: str = "zk1", others: tuple[Member, ...] = (), **settings: Any) -> None:
         self.config = Config(1, (Member(1, host, PORT - 1000, PORT), *others), tick_ms=1000, **settings)
-        self.told: list[Event] = []
+        self.delivered: list[Event] = []
         self.lines: list[str] = []
-        self.links = Links(self.config, self.told.append, lambda level, text: self.lines.append(text))
+        self.links = Links(self.config, self.delivered.append, lambda level, text: self.lines.append(text))
 
     async def until(self, condition: Callable[[], object]) -> None:
         async with asyncio.timeout(DEADLINE_S):
@@ -103,17 +103,17 @@ def run(main: Callable[[], Awaitable[None]]) -> None:
 @pytest.mark.parametrize("dead", [1, 3, 9])
 def test_a_dial_reaches_the_last_address_when_packets_to_the_others_are_dropped(names: Names, dead: int) -> None:
     net = network()
-    names.known["zk2"] = [f"{net}.{number}" for number in range(1, dead + 2)]
+    names.addresses_of["zk2"] = [f"{net}.{number}" for number in range(1, dead + 2)]
 
     async def main() -> None:
         w = World()
         with contextlib.ExitStack() as stack:
-            for host in names.known["zk2"][:-1]:
+            for host in names.addresses_of["zk2"][:-1]:
                 stack.enter_context(dropping(host, PORT))
-            stack.enter_context(socket.create_server((names.known["zk2"][-1], PORT)))
+            stack.enter_context(socket.create_server((names.addresses_of["zk2"][-1], PORT)))
             w.links.dial(Dial(1, ELECTION, 2, ("zk2", PORT), 30_000))  # each attempt has a second for all addresses
-            await w.until(lambda: w.told)
-            assert w.told == [Connected(1)]
+            await w.until(lambda: w.delivered)
+            assert w.delivered == [Connected(1)]
             assert len(w.lines) == 1
             assert f"connected to server 2 at {net}.{dead + 1}, another address of zk2" in w.lines[0]
             w.links.close()
@@ -140,15 +140,15 @@ def test_a_refused_address_does_not_hold_up_the_next_one(monkeypatch: pytest.Mon
 
 def test_dials_that_fail_have_a_log_line_and_not_one_each(names: Names) -> None:
     net = network()
-    names.known["zk2"] = [f"{net}.1", f"{net}.2"]
+    names.addresses_of["zk2"] = [f"{net}.1", f"{net}.2"]
 
     async def main() -> None:
         w = World()
         for conn in range(1, 40, 2):
             w.links.dial(Dial(conn, ELECTION, 2, ("zk2", PORT), 1000))
             w.links.dial(Dial(conn + 100, QUORUM, 3, ("zk3", PORT), 1000))
-        await w.until(lambda: len(w.told) == 40)
-        assert all(isinstance(event, Lost) for event in w.told)
+        await w.until(lambda: len(w.delivered) == 40)
+        assert all(isinstance(event, Lost) for event in w.delivered)
         assert sorted(line.partition(": ")[0] for line in w.lines) == [
             f"cannot connect to server 2 at zk2:{PORT}",
             f"cannot connect to server 3 at zk3:{PORT}",
@@ -160,28 +160,28 @@ def test_dials_that_fail_have_a_log_line_and_not_one_each(names: Names) -> None:
 
 def test_a_resolver_slower_than_a_dial_delays_the_connection_and_does_not_prevent_it(names: Names) -> None:
     net = network()
-    names.known["zk2"] = [f"{net}.1"]
+    names.addresses_of["zk2"] = [f"{net}.1"]
     names.answers.clear()
 
     async def main() -> None:
         w = World()
         with socket.create_server((f"{net}.1", PORT)):
             w.links.dial(Dial(1, ELECTION, 2, ("zk2", PORT), 50))
-            await w.until(lambda: w.told)
-            assert isinstance(w.told[0], Lost)
+            await w.until(lambda: w.delivered)
+            assert isinstance(w.delivered[0], Lost)
             w.links.dial(Dial(3, ELECTION, 2, ("zk2", PORT), 60_000))
             names.answers.set()
-            await w.until(lambda: len(w.told) == 2)
-            assert w.told[1] == Connected(3)
-            assert names.asked == ["zk2"], "the second dial waited for the lookup of the first"
+            await w.until(lambda: len(w.delivered) == 2)
+            assert w.delivered[1] == Connected(3)
+            assert names.lookups == ["zk2"], "the second dial waited for the lookup of the first"
             w.links.close()
 
     run(main)
 
 
 def test_lookups_are_bounded_and_forgotten(names: Names, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(addresses, "MAX_STRANGE", 2)
-    monkeypatch.setattr(addresses, "KEPT_S", 0.0)
+    monkeypatch.setattr(addresses, "MAX_UNKNOWN_LOOKUPS", 2)
+    monkeypatch.setattr(addresses, "LOOKUP_TTL_S", 0.0)
     names.answers.clear()
 
     async def main() -> None:
@@ -192,7 +192,7 @@ def test_lookups_are_bounded_and_forgotten(names: Names, monkeypatch: pytest.Mon
         with pytest.raises(OSError, match="2 lookups of names outside the configuration are under way"):
             await resolver.resolve(("zk9", PORT))
         names.answers.set()
-        names.known["zk9"] = ["127.0.0.1"]
+        names.addresses_of["zk9"] = ["127.0.0.1"]
         async with asyncio.timeout(DEADLINE_S):
             while len(resolver):
                 await asyncio.sleep(0.01)
@@ -201,10 +201,10 @@ def test_lookups_are_bounded_and_forgotten(names: Names, monkeypatch: pytest.Mon
     run(main)
 
 
-def test_names_that_strangers_advertise_never_hold_up_a_member(names: Names) -> None:
+def test_names_that_unknown_peers_advertise_never_hold_up_a_member(names: Names) -> None:
     """1,000 names whose servers never answer, and among them a member's own name with another port."""
     net = network()
-    names.known["zk2"] = [f"{net}.2"]
+    names.addresses_of["zk2"] = [f"{net}.2"]
     names.answers.clear()
 
     async def main() -> None:
@@ -212,20 +212,22 @@ def test_names_that_strangers_advertise_never_hold_up_a_member(names: Names) -> 
         for number in range(1000):
             w.links.dial(Dial(2 * number + 1, ELECTION, 100 + number, (f"zk-{number}", PORT), 60_000))
         w.links.dial(Dial(2001, ELECTION, 2, ("zk2", PORT - 1), 60_000))
-        refused = 1001 - addresses.MAX_STRANGE
-        await w.until(lambda: len(w.told) == refused and len(names.asked) == addresses.MAX_STRANGE)
-        assert all("lookups of names outside the configuration" in event.reason for event in w.told)  # type: ignore[union-attr]
+        refused = 1001 - addresses.MAX_UNKNOWN_LOOKUPS
+        await w.until(lambda: len(w.delivered) == refused and len(names.lookups) == addresses.MAX_UNKNOWN_LOOKUPS)
+        assert all("lookups of names outside the configuration" in event.reason for event in w.delivered)  # type: ignore[union-attr]
         names.prompt.add("zk2")
         with socket.create_server((f"{net}.2", PORT)), socket.create_server((f"{net}.2", PORT - 1000)):
             for conn, port, number in ((2003, ELECTION, PORT), (2005, QUORUM, PORT - 1000)):
                 w.links.dial(Dial(conn, port, 2, ("zk2", number), 60_000))
-                await w.until(lambda: len(w.told) > refused)
-                assert w.told.pop() == Connected(conn)
+                await w.until(lambda: len(w.delivered) > refused)
+                assert w.delivered.pop() == Connected(conn)
             # An address in digits needs no lookup, whoever names it.
             w.links.dial(Dial(2007, ELECTION, 99, (f"{net}.2", PORT), 60_000))
-            await w.until(lambda: len(w.told) > refused)
-            assert w.told.pop() == Connected(2007)
-        await w.until(lambda: sum(one.name == "lookup" for one in threading.enumerate()) == addresses.MAX_STRANGE)
+            await w.until(lambda: len(w.delivered) > refused)
+            assert w.delivered.pop() == Connected(2007)
+        await w.until(
+            lambda: sum(one.name == "lookup" for one in threading.enumerate()) == addresses.MAX_UNKNOWN_LOOKUPS
+        )
         w.links.close()
 
     run(main)
@@ -235,19 +237,19 @@ def test_names_that_strangers_advertise_never_hold_up_a_member(names: Names) -> 
 
 def test_a_server_listens_on_the_addresses_of_its_name_that_the_host_has(names: Names) -> None:
     net = network()
-    names.known["zk1"] = ["fd00:1::1", f"{net}.1", "192.0.2.1"]
+    names.addresses_of["zk1"] = ["fd00:1::1", f"{net}.1", "192.0.2.1"]
 
     async def main() -> None:
         w = World()
         await w.links.start()
         w.links.dial(Dial(1, QUORUM, 1, (f"{net}.1", PORT - 1000), 5000))
-        await w.until(lambda: w.told)
-        assert w.told == [Connected(1)]
+        await w.until(lambda: w.delivered)
+        assert w.delivered == [Connected(1)]
         assert len(w.lines) == 4, "two addresses are absent, for two ports"
         assert "election port: zk1 has the address fd00:1::1, which this host does not have" in w.lines[0]
         w.links.close()
         with socket.create_server((f"{net}.1", PORT)):
-            names.known["zk1"] = [f"{net}.2", f"{net}.1"]
+            names.addresses_of["zk1"] = [f"{net}.2", f"{net}.1"]
             with pytest.raises(addresses.BindError, match="Address already in use"):
                 await World(bind_attempts=1).links.start()
 
@@ -263,22 +265,22 @@ def test_zero_bind_retries_wait_for_the_own_name_as_long_as_it_takes(
     async def main() -> None:
         w = World(bind_attempts=0)
         starting = asyncio.get_running_loop().create_task(w.links.start())
-        await w.until(lambda: len(names.asked) > 40)
+        await w.until(lambda: len(names.lookups) > 40)
         assert not starting.done()
         assert 4 <= len(w.lines) <= 8, "ever fewer lines"
         assert "election port: cannot listen on zk1 port 23888: Name or service not known; trying again" in w.lines[0]
-        names.known["zk1"] = [f"{net}.1"]
+        names.addresses_of["zk1"] = [f"{net}.1"]
         await starting
         w.links.close()
         with pytest.raises(addresses.BindError):
             await World("zk9", bind_attempts=2).links.start()
-        assert names.asked.count("zk9") == 2
+        assert names.lookups.count("zk9") == 2
 
     run(main)
 
 
 @pytest.mark.parametrize(("attempts", "code"), [(0, EXIT_OK), (1, EXIT_PORT)])
-def test_a_server_that_waits_for_its_name_ends_when_it_is_told_to(
+def test_a_server_that_waits_for_its_name_ends_on_sigterm(
     names: Names, tmp_path: Path, attempts: int, code: int
 ) -> None:
     config = replace(World(bind_attempts=attempts).config, data_dir=str(tmp_path))
@@ -287,7 +289,7 @@ def test_a_server_that_waits_for_its_name_ends_when_it_is_told_to(
         agent = Agent(config, Server, bug="", events=EventsFile(None), journal=None)
         running = asyncio.get_running_loop().create_task(agent.run())
         async with asyncio.timeout(DEADLINE_S):
-            while not names.asked:
+            while not names.lookups:
                 await asyncio.sleep(0.01)
             if attempts == 0:
                 os.kill(os.getpid(), signal.SIGTERM)

@@ -80,7 +80,7 @@ def test_what_was_acknowledged_outlives_kill_9_of_all_servers_at_once(three: Ser
             assert [client.get_data(f"/outlives-{number}") for number in range(20)] == [b"%d" % n for n in range(20)]
 
 
-def test_clients_are_told_what_zookeeper_tells_them(three: Servers) -> None:
+def test_clients_get_the_answers_that_zookeeper_gives(three: Servers) -> None:
     leader = three.wait_until_all_serve()
     for host in (leader, next(host for host in three.hosts if host != leader)):
         with three.client(host) as client:
@@ -182,7 +182,7 @@ def test_four_letter_words_of_a_serving_ensemble(three: Servers) -> None:
     assert json.loads(three.ask(leader, "clck")).keys() == {"monotonic_ns", "wall_ns"}
 
 
-def test_a_leader_that_is_told_to_cede_leads_no_more_in_that_epoch_and_a_follower_goes_on(three: Servers) -> None:
+def test_a_leader_that_is_asked_to_cede_leads_no_more_in_that_epoch_and_a_follower_goes_on(three: Servers) -> None:
     leader = three.wait_until_all_serve()
     follower = next(host for host in three.hosts if host != leader)
     assert three.ask(follower, "cede") == "not leading\n"
@@ -301,7 +301,7 @@ def test_a_long_log_becomes_a_snapshot_from_which_servers_restart_and_are_synchr
                 assert digest(effects) == entry.effects, entry
 
 
-def test_what_a_peer_says_before_the_core_has_started_waits_for_the_start(tmp_path: Path) -> None:
+def test_what_a_peer_sends_before_the_core_has_started_waits_for_the_start(tmp_path: Path) -> None:
     """We listen before we start, since a port in use has to be known first; a peer may be quick."""
     place = network()
     members = tuple(Member(sid, f"{place}.{sid}", 22888, 23888) for sid in (1, 2, 3))
@@ -310,19 +310,19 @@ def test_what_a_peer_says_before_the_core_has_started_waits_for_the_start(tmp_pa
 
     async def dialled_early() -> None:
         agent = Agent(config, Server, bug="", events=EventsFile(None), journal=Journal(str(journal)))
-        told: list[Event] = []
-        tell = agent.links.tell
+        delivered: list[Event] = []
+        deliver = agent.links.deliver
 
-        def overhear(event: Event) -> None:
-            told.append(event)
-            tell(event)
+        def intercept(event: Event) -> None:
+            delivered.append(event)
+            deliver(event)
 
-        agent.links.tell = overhear
+        agent.links.deliver = intercept
         await agent.links.start()
         _, writer = await asyncio.open_connection(*members[2].election_address)
         writer.write(encode(InitialMessage(V1, 2, (members[1].election_address,))))
         async with asyncio.timeout(DEADLINE_S):
-            while not any(isinstance(event, Received) for event in told):
+            while not any(isinstance(event, Received) for event in delivered):
                 await asyncio.sleep(0.01)
         agent.begin()
         agent.stop(0, "the test is over")

@@ -70,7 +70,7 @@ def events(path: Path) -> list[dict[str, Any]]:
 
 @pytest.mark.parametrize("rate", ["+1d", "+0 x0.5", "2001-02-03 04:05:06"], ids=["jumped", "slow", "frozen"])
 def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_bent(one: One, rate: str) -> None:
-    """libfaketime bends what the server believes, and not what its events file says."""
+    """libfaketime skews what the server believes, and not what its events file says."""
     library = capabilities.faketime_library()
     assert library is not None
     environment = {**os.environ, "LD_PRELOAD": library, "FAKETIME": rate}
@@ -86,8 +86,8 @@ def test_host_time_is_the_hosts_clock_even_in_a_process_whose_clock_is_bent(one:
             while not (answer := one.ask("clck")):
                 assert time.monotonic() < end
                 time.sleep(0.05)
-            bent = json.loads(answer)["wall_ns"] - time.time_ns()
-            assert bent > 80_000e9 if rate == "+1d" else bent < 0
+            skewed = json.loads(answer)["wall_ns"] - time.time_ns()
+            assert skewed > 80_000e9 if rate == "+1d" else skewed < 0
         times = [event["host_time"] for event in events(path)]
         assert before < times[0] <= times[-1] < time.monotonic_ns()
     finally:
@@ -175,9 +175,9 @@ def test_a_write_that_fails_stops_the_server_at_once_with_10(one: One) -> None:
         process.kill()
 
 
-@pytest.mark.parametrize(("file_bytes", "says"), [(0, "File too large"), (100, "events: short write")])
+@pytest.mark.parametrize(("file_bytes", "expected"), [(0, "File too large"), (100, "events: short write")])
 def test_a_disk_that_is_full_at_the_start_ends_with_10_and_one_line_that_says_so(
-    one: One, file_bytes: int, says: str
+    one: One, file_bytes: int, expected: str
 ) -> None:
     def limit() -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, (file_bytes, file_bytes))
@@ -186,7 +186,7 @@ def test_a_disk_that_is_full_at_the_start_ends_with_10_and_one_line_that_says_so
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False, preexec_fn=limit)
     assert done.returncode == 10, done.stderr
     line = next(line for line in done.stderr.splitlines() if "a write failed: " in line)
-    assert says in line
+    assert expected in line
 
 
 def full_after(count: int) -> None:
@@ -231,9 +231,9 @@ def test_a_log_that_fills_up_while_the_server_serves_ends_it_with_10(one: One) -
         end = time.monotonic() + DEADLINE_S
         while process.poll() is None:
             assert time.monotonic() < end, "it goes on, and cannot say anything"
-            with contextlib.suppress(OSError), socket.create_connection(one.client, 20) as stranger:
-                stranger.sendall(b"\xff" * 8)
-                stranger.recv(1)
+            with contextlib.suppress(OSError), socket.create_connection(one.client, 20) as unknown_peer:
+                unknown_peer.sendall(b"\xff" * 8)
+                unknown_peer.recv(1)
         assert process.returncode == 10
     assert events(one.folder / "events")[-1]["value"]["code"] == 10
 

@@ -66,7 +66,7 @@ def test_commits_go_in_the_order_of_zxids() -> None:
         assert probe.packet(conn, ACK, zxid) == [], "it is committed, or was never proposed"
 
 
-def test_acks_of_observers_and_strangers_and_repeated_ones_commit_nothing() -> None:
+def test_acks_of_observers_and_unknown_peers_and_repeated_ones_commit_nothing() -> None:
     probe, conn = serving(servers=5)
     create(probe, 1)
     for sid in (8, 9):
@@ -228,7 +228,7 @@ def test_the_counter_at_its_end_forces_a_new_epoch() -> None:
     assert probe.server.role == LOOKING
     assert probe.hung_up(conn)
     assert any(isinstance(e, Reply) and e.error for e in effects)
-    assert "zxid-rollover" in probe.marks()
+    assert "zxid-rollover" in probe.coverage_points()
 
 
 def test_the_counter_may_end_with_a_followers_request() -> None:

@@ -27,13 +27,13 @@ def one(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
 
 
 @pytest.mark.parametrize(
-    ("asked_ms", "given_ms"), [(1000, 16_000), (60_000, 60_000), (16_001, 16_001), (1 << 30, 90_000)]
+    ("requested_ms", "granted_ms"), [(1000, 16_000), (60_000, 60_000), (16_001, 16_001), (1 << 30, 90_000)]
 )
 def test_the_session_timeout_is_the_one_asked_for_within_the_configured_bounds(
-    one: Servers, asked_ms: int, given_ms: int
+    one: Servers, requested_ms: int, granted_ms: int
 ) -> None:
-    with ZooKeeperClient.connect(one.connect("n1"), 30.0, session_timeout_ms=asked_ms) as client:
-        assert client.session_timeout_ms == given_ms
+    with ZooKeeperClient.connect(one.connect("n1"), 30.0, session_timeout_ms=requested_ms) as client:
+        assert client.session_timeout_ms == granted_ms
 
 
 def test_a_client_that_sends_credentials_can_go_on(one: Servers) -> None:

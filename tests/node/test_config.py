@@ -75,16 +75,16 @@ def test_dynamic_config_file_holds_the_servers(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("dynamic", "where", "says"),
+    ("dynamic", "where", "expected"),
     [
         (THREE + "version=100000000\n", "dynamic:4: version", "no version inside"),
         (THREE + "tickTime=5\n", "dynamic:4: tickTime", "servers, groups and weights only"),
         (THREE + "#\nx=\\u00\n", "dynamic:5", "hexadecimal"),
     ],
 )
-def test_an_error_in_the_dynamic_file_names_that_file(tmp_path: Path, dynamic: str, where: str, says: str) -> None:
+def test_an_error_in_the_dynamic_file_names_that_file(tmp_path: Path, dynamic: str, where: str, expected: str) -> None:
     (tmp_path / "dynamic").write_text(dynamic)
-    with pytest.raises(ConfigError, match=says) as caught:
+    with pytest.raises(ConfigError, match=expected) as caught:
         load(str(write(tmp_path, f"dynamicConfigFile={tmp_path}/dynamic\n")))
     assert str(caught.value).startswith(f"{tmp_path}/{where}: ")
 
@@ -135,7 +135,7 @@ def test_four_letter_words_follow_the_whitelist(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "key", "says"),
+    ("text", "line", "key", "expected"),
     [
         (THREE + "tickTime=0\n", 7, "tickTime", "below 1"),
         (THREE + "tickTime=1_000\n", 7, "tickTime", "not a whole number"),
@@ -169,7 +169,7 @@ def test_four_letter_words_follow_the_whitelist(tmp_path: Path) -> None:
         (THREE + "weight.1=2\n", 7, "weight.1", "is in no group"),
         (THREE + "weight.1=-2\n", 7, "weight.1", "not a whole number from 0"),
         (THREE + "sslQuorum=true\n", 7, "sslQuorum", "TLS"),
-        (THREE + "reconfigEnabled=TRUE\n", 7, "reconfigEnabled", "not spoken"),
+        (THREE + "reconfigEnabled=TRUE\n", 7, "reconfigEnabled", "not supported"),
         (THREE + "reconfigEnabled=maybe\n", 7, "reconfigEnabled", "neither true nor false"),
         (THREE + "electionAlg=0\n", 7, "electionAlg", "no election algorithm but 3"),
         (THREE + "clientPort=70000\n", 7, "clientPort", "not a port"),
@@ -179,14 +179,14 @@ def test_four_letter_words_follow_the_whitelist(tmp_path: Path) -> None:
         ("", 0, "server.N", "no participant"),
     ],
 )
-def test_an_error_names_file_line_and_key(tmp_path: Path, text: str, line: int, key: str, says: str) -> None:
+def test_an_error_names_file_line_and_key(tmp_path: Path, text: str, line: int, key: str, expected: str) -> None:
     path = write(tmp_path, text)
     with pytest.raises(ConfigError) as caught:
         load(str(path))
     error = caught.value
     assert (error.line, error.key) == (line, key)
     assert error.file == str(path) or "\0" in error.file
-    assert says in error.problem
+    assert expected in error.problem
     assert error.remedy
     assert "\n" not in str(error)
     assert str(error).isprintable()
@@ -194,11 +194,11 @@ def test_an_error_names_file_line_and_key(tmp_path: Path, text: str, line: int, 
 
 
 @pytest.mark.parametrize(
-    ("myid", "says"), [("", "''"), ("one", "'one'"), ("-1", "'-1'"), ("1 ", "'1 '"), ("4", "no line server.4")]
+    ("myid", "expected"), [("", "''"), ("one", "'one'"), ("-1", "'-1'"), ("1 ", "'1 '"), ("4", "no line server.4")]
 )
-def test_a_bad_myid_is_named(tmp_path: Path, myid: str, says: str) -> None:
+def test_a_bad_myid_is_named(tmp_path: Path, myid: str, expected: str) -> None:
     path = write(tmp_path, myid=myid)
-    with pytest.raises(ConfigError, match=says) as caught:
+    with pytest.raises(ConfigError, match=expected) as caught:
         load(str(path))
     assert caught.value.file == str(tmp_path / "myid")
 
@@ -232,7 +232,7 @@ def test_any_text_gives_a_config_or_a_config_error(tmp_path_factory: pytest.Temp
 
 
 @pytest.mark.parametrize(
-    ("path", "content", "says"),
+    ("path", "content", "expected"),
     [
         ("zoo.cfg", b"dataDir=/x\0y\ninitLimit=5\nsyncLimit=2\nserver.1=n1:1:2\n", "this is not a path"),
         ("zoo.cfg", b"tick\0Time=1\nclientPort=2\0x\n", "clientPort: '2\\x00x' is not a whole number"),
@@ -245,7 +245,7 @@ def test_any_text_gives_a_config_or_a_config_error(tmp_path_factory: pytest.Temp
     ],
 )
 def test_a_damaged_file_ends_the_server_with_254_and_one_sentence(
-    tmp_path: Path, path: str, content: bytes, says: str
+    tmp_path: Path, path: str, content: bytes, expected: str
 ) -> None:
     config = write(tmp_path, f"clientPort=0\nserver.1={network()}.1:2888:3888\n")
     (tmp_path / "version-2").mkdir()
@@ -253,7 +253,7 @@ def test_a_damaged_file_ends_the_server_with_254_and_one_sentence(
     command = [sys.executable, "-m", "onethrone.node", "serve", "--config", str(config)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 254
-    assert says in done.stderr
+    assert expected in done.stderr
     assert done.stderr.startswith("onethrone-node: ")
     assert done.stderr.removesuffix("\n").isprintable()
     assert len(done.stderr) < 1100

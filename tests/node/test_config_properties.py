@@ -10,7 +10,7 @@ from onethrone.node.properties import INT, LONG, ConfigError, escaped, number, p
 
 
 def read(data: bytes) -> dict[str, str]:
-    return {found.key: found.value for found in parse(data, "zoo.cfg")}
+    return {parsed.key: parsed.value for parsed in parse(data, "zoo.cfg")}
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_a_file_is_read_as_the_jdk_reads_it(data: bytes, expected: dict[str, str
 
 def test_a_property_is_found_on_the_line_where_its_key_begins() -> None:
     data = b"# c\r\n\r\na=1\\\r\n  2\rb=3\n\n\\\n c=4"
-    assert [(found.line, found.key) for found in parse(data, "f")] == [(3, "a"), (5, "b"), (8, "c")]
+    assert [(parsed.line, parsed.key) for parsed in parse(data, "f")] == [(3, "a"), (5, "b"), (8, "c")]
 
 
 @pytest.mark.parametrize("value", [b"\\u", b"\\u12", b"\\u12g4", b"C:\\users"])

@@ -36,7 +36,7 @@ def test_no_two_dials_to_one_peer_are_in_flight() -> None:
     assert len(dials(probe.effects, 1)) == 2
 
 
-def test_the_larger_sid_keeps_what_it_dialled() -> None:
+def test_the_larger_sid_keeps_what_it_dialed() -> None:
     """Section 1.2: initial message, then the notification that was queued."""
     probe = Probe(3)
     effects = probe.connect(1)
@@ -46,7 +46,7 @@ def test_the_larger_sid_keeps_what_it_dialled() -> None:
     assert not probe.hung_up(probe.conns[1])
 
 
-def test_the_smaller_sid_introduces_itself_hangs_up_and_waits_to_be_dialled_back() -> None:
+def test_the_smaller_sid_introduces_itself_hangs_up_and_waits_to_be_dialed_back() -> None:
     probe = Probe(1)
     dial = dials(probe.effects, 3)[0]
     effects = probe.step(Connected(dial.conn))
@@ -57,7 +57,7 @@ def test_the_smaller_sid_introduces_itself_hangs_up_and_waits_to_be_dialled_back
     assert dials(probe.vote(2, LOOKING, 2, zxid=1), 3), "as soon as there is something to say"
 
 
-def test_a_smaller_dialler_is_dialled_back_at_the_address_that_it_names() -> None:
+def test_a_smaller_dialler_is_dialed_back_at_the_address_that_it_names() -> None:
     probe = Probe(3)
     probe.step(Lost(dials(probe.effects, 1)[0].conn, "refused"))
     conn, effects = introduce(probe, 1, ("elsewhere", 99))
@@ -91,7 +91,7 @@ def test_a_dial_back_that_waited_goes_to_the_address_that_was_named() -> None:
     assert not dials(probe.step(Lost(again[0].conn, "refused")), 1), "and once"
 
 
-def test_a_stranger_that_cannot_be_dialled_back_is_forgotten() -> None:
+def test_an_unknown_peer_that_cannot_be_dialed_back_is_forgotten() -> None:
     probe = Probe(2)
     introduce(probe, 0, ("s0", 3888))
     dial = dials(probe.effects, 0)[0]
@@ -100,21 +100,21 @@ def test_a_stranger_that_cannot_be_dialled_back_is_forgotten() -> None:
     assert 0 not in probe.server.peers
 
 
-def test_a_stranger_is_told_nothing_before_it_asks() -> None:
+def test_an_unknown_peer_receives_nothing_before_it_asks() -> None:
     probe = Probe(2)
     _, effects = introduce(probe, 77)
     assert not [e for e in effects if isinstance(e, Send)]
-    assert "stranger" in probe.marks()
+    assert "stranger" in probe.coverage_points()
 
 
-def test_a_voter_that_could_not_be_told_our_vote_is_told_where_we_ended() -> None:
+def test_a_voter_that_missed_our_vote_receives_our_final_one() -> None:
     """Section 1.6: the message that was queued waits for a connection, whatever became of the election."""
     probe = Probe(2)
     probe.vote(1, LOOKING, 2)
     probe.advance(200)
     assert probe.server.role == LEADING
     probe.conns[3], effects = introduce(probe, 3)
-    assert [(n.state, n.leader) for n in probe.told(3, effects)] == [(LEADING, 2)]
+    assert [(n.state, n.leader) for n in probe.notifications(3, effects)] == [(LEADING, 2)]
 
 
 def test_a_new_connection_replaces_the_older_one() -> None:
@@ -134,7 +134,7 @@ def test_a_dial_that_a_larger_peer_overtook_is_hung_up_without_a_word() -> None:
     dial = dials(probe.effects, 3)[0]
     introduce(probe, 3)
     assert probe.step(Connected(dial.conn))[-1] == HangUp(dial.conn)
-    assert "dial-overtaken" in probe.marks()
+    assert "dial-overtaken" in probe.coverage_points()
     assert Send(dial.conn, probe.server.introduction) not in probe.effects
 
 
@@ -144,10 +144,10 @@ def test_only_the_newest_message_waits_for_a_connection() -> None:
     probe.vote(3, LOOKING, 3, round=5)
     probe.vote(3, LOOKING, 3, round=6)
     effects = probe.connect(1)
-    assert [(n.leader, n.round) for n in probe.told(1, effects)] == [(3, 6)]
+    assert [(n.leader, n.round) for n in probe.notifications(1, effects)] == [(3, 6)]
 
 
-def test_a_message_that_may_be_lost_is_told_again_on_the_next_connection() -> None:
+def test_a_message_that_may_be_lost_is_resent_on_the_next_connection() -> None:
     """Section 1.6; ZOOKEEPER-481."""
     probe = Probe(1)
     first, _ = introduce(probe, 3)
@@ -162,11 +162,11 @@ def test_a_settled_server_greets_a_returning_peer_with_its_present_vote() -> Non
     probe.vote(2, FOLLOWING, 3)
     probe.vote(3, LEADING, 3)
     probe.conns[2], effects = introduce(probe, 2)
-    told = probe.told(2, effects)
-    assert [(n.state, n.leader) for n in told] == [(FOLLOWING, 3)]
+    notifications = probe.notifications(2, effects)
+    assert [(n.state, n.leader) for n in notifications] == [(FOLLOWING, 3)]
 
 
-def test_a_message_from_a_connection_that_was_replaced_is_not_heard() -> None:
+def test_a_message_from_a_connection_that_was_replaced_is_ignored() -> None:
     probe = Probe(1)
     first, _ = introduce(probe, 3)
     introduce(probe, 3)
@@ -204,7 +204,7 @@ def test_a_learner_has_init_limit_to_introduce_itself() -> None:
     assert not probe.hung_up(conn)
     probe.advance(1)
     assert probe.hung_up(conn)
-    assert "handshake-timed-out" in probe.marks()
+    assert "handshake-timed-out" in probe.coverage_points()
 
 
 def test_silent_connections_do_not_pile_up() -> None:
@@ -213,10 +213,10 @@ def test_silent_connections_do_not_pile_up() -> None:
         probe.accept(ELECTION)
     assert len(probe.server.pending) == 512
     assert probe.hung_up(2)
-    assert "too-many-unidentified" in probe.marks()
+    assert "too-many-unidentified" in probe.coverage_points()
 
 
-def test_a_stranger_with_our_own_sid_is_closed() -> None:
+def test_an_unknown_peer_with_our_own_sid_is_closed() -> None:
     """Section 1.2, deviation: ZooKeeper leaks the socket."""
     probe = Probe(2)
     conn, effects = introduce(probe, 2)
@@ -225,7 +225,7 @@ def test_a_stranger_with_our_own_sid_is_closed() -> None:
     assert not probe.server.pending
 
 
-def test_an_observer_without_a_sid_gets_one_below_zero_and_is_dialled_back() -> None:
+def test_an_observer_without_a_sid_gets_one_below_zero_and_is_dialed_back() -> None:
     """Section 1.9."""
     probe = Probe(2)
     _, effects = introduce(probe, (1 << 63) - 1, ("obs", 3888))
@@ -234,7 +234,7 @@ def test_an_observer_without_a_sid_gets_one_below_zero_and_is_dialled_back() -> 
     assert [d.sid for d in dials(effects)] == [-2]
 
 
-def test_a_stranger_without_an_address_cannot_be_dialled_back() -> None:
+def test_an_unknown_peer_without_an_address_cannot_be_dialed_back() -> None:
     """testCnxManagerNPE, ZOOKEEPER-1789."""
     probe = Probe(2)
     conn, effects = introduce(probe, 0, version=0)
@@ -253,7 +253,7 @@ def test_an_unknown_larger_sid_is_served_and_forgotten_when_it_leaves() -> None:
     assert 77 not in probe.server.peers
 
 
-def test_strangers_are_bounded() -> None:
+def test_unknown_peers_are_bounded() -> None:
     probe = Probe(2)
     for sid in range(100, 400):
         refused, _ = introduce(probe, sid)
@@ -272,7 +272,7 @@ def test_an_initial_message_on_the_quorum_port_introduces_nobody() -> None:
 
 
 @pytest.mark.parametrize(("tick_ms", "silent_ms"), [(500, 2000), (2000, 2000), (100, 400)])
-def test_a_voter_that_stays_silent_is_dialled_again(tick_ms: int, silent_ms: int) -> None:
+def test_a_voter_that_stays_silent_is_dialed_again(tick_ms: int, silent_ms: int) -> None:
     """A connection that a partition has stalled: deviation, ZooKeeper leaves it to TCP."""
     probe = Probe(3, tick_ms=tick_ms)
     probe.connect(1)
@@ -282,7 +282,7 @@ def test_a_voter_that_stays_silent_is_dialled_again(tick_ms: int, silent_ms: int
     probe.advance(1)
     assert probe.hung_up(old), "at the first look after the silence"
     assert len(dials(probe.effects, 1)) == 2
-    assert "silent-connection" in probe.marks()
+    assert "silent-connection" in probe.coverage_points()
     late = Probe(3, tick_ms=tick_ms)
     late.advance(silent_ms / 4)
     late.connect(1)
@@ -290,7 +290,7 @@ def test_a_voter_that_stays_silent_is_dialled_again(tick_ms: int, silent_ms: int
     assert late.hung_up(late.conns[1]), "there are two looks to a silence"
 
 
-def test_voters_on_both_sides_of_our_own_sid_are_looked_after() -> None:
+def test_voters_on_both_sides_of_our_own_sid_are_checked() -> None:
     probe = Probe(2)
     for sid in (1, 3):
         probe.connect(sid)
@@ -307,7 +307,7 @@ def test_a_voter_that_answers_is_left_alone() -> None:
     assert not probe.hung_up(probe.conns[1])
 
 
-def test_connections_are_looked_after_only_while_looking() -> None:
+def test_connections_are_checked_only_while_looking() -> None:
     """A settled server has nothing to say, and no reason to dial."""
     probe = Probe(3)
     probe.vote(1, LOOKING, 3)

@@ -22,7 +22,7 @@ def effects_of_an_election(seed: int) -> dict[int, int]:
     world.trace = []
     world.start_all()
     world.run_until(world.settled, 3)
-    return {sid: sum(who == sid for _, who, _ in world.trace) for sid in world.hosts}
+    return {sid: sum(server_id == sid for _, server_id, _ in world.trace) for sid in world.hosts}
 
 
 @pytest.mark.parametrize("sid", [1, 2, 3])
@@ -130,11 +130,11 @@ def test_a_server_that_was_away_for_less_than_half_the_log_needs_no_snapshot() -
     for _ in range(19):
         world.create(3)
     world.run(0.1)
-    assert "log-compacted" in world.marks
+    assert "log-compacted" in world.coverage_points
     world.start(1)
     world.run_until(world.settled, CONVERGENCE_S)
     world.run(0.1)
-    assert "snapshot-sync" not in world.marks
+    assert "snapshot-sync" not in world.coverage_points
     assert len(world.server(1).database.nodes) == 50
 
 
@@ -150,9 +150,9 @@ def test_a_log_stays_short_while_something_is_always_outstanding() -> None:
             world.create(5)
         world.run(0.0003)
         assert leader.applied < len(leader.log), "something is outstanding"
-    writers = [who for _, who, effect in world.trace if isinstance(effect, StoreSnapshot)]
+    writers = [server_id for _, server_id, effect in world.trace if isinstance(effect, StoreSnapshot)]
     assert len(writers) > 20
-    assert all(who == before % 5 + 1 for before, who in pairwise(writers)), "they take turns"
+    assert all(server_id == before % 5 + 1 for before, server_id in pairwise(writers)), "they take turns"
     for host in world.hosts.values():
         assert host.server is not None
         assert len(host.disk.log) == len(host.server.database.log) < 128 + 40 + 16

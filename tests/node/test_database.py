@@ -42,11 +42,11 @@ def test_children_follow_the_tree_whenever_they_are_first_asked_for() -> None:
     log = tuple(Txn(zxid, 1, zxid, 0, kind, record) for zxid, (kind, record) in enumerate(records, 1))
     unasked = Database(Durable(0, 0, 0, b"", log))
     unasked.commit(3)
-    for first_asked in (1, 2, 3):
+    for first_query in (1, 2, 3):
         database = Database(Durable(0, 0, 0, b"", log))
         for zxid, of_a in enumerate([[], ["b"], []], 1):
             database.commit(zxid)
-            if zxid >= first_asked:
+            if zxid >= first_query:
                 assert ([*database.children("/")], [*database.children("/a")]) == (["a"], of_a)
         assert database == unasked
         database.truncate(2)

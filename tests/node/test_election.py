@@ -85,7 +85,7 @@ def test_a_better_vote_of_an_older_round_does_not_cancel_the_decision() -> None:
     assert probe.server.round == 5
     probe.advance(100)
     effects = probe.vote(3, LOOKING, 3, zxid=z(9, 9), round=2, epoch=9)
-    assert probe.told(3, effects)[-1].round == 5, "it is answered"
+    assert probe.notifications(3, effects)[-1].round == 5, "it is answered"
     probe.advance(100)
     assert probe.server.role == LEADING
 
@@ -107,8 +107,8 @@ def test_a_better_vote_in_the_finalize_wait_is_taken() -> None:
     probe.advance(100)
     probe.vote(3, LOOKING, 3)
     assert probe.server.proposal.leader == 3
-    assert "better-vote-in-finalize-wait" in probe.marks()
-    assert "quorum-lost-in-finalize-wait" not in probe.marks(), "1 and 3 stand for what we left"
+    assert "better-vote-in-finalize-wait" in probe.coverage_points()
+    assert "quorum-lost-in-finalize-wait" not in probe.coverage_points(), "1 and 3 stand for what we left"
     probe.advance(199)
     assert probe.server.role == LOOKING
     probe.advance(1)
@@ -120,7 +120,7 @@ def test_a_vote_that_leaves_the_quorum_ends_the_finalize_wait() -> None:
     probe.vote(1, LOOKING, 3)
     probe.vote(2, LOOKING, 3)
     probe.vote(2, LOOKING, 2)
-    assert "quorum-lost-in-finalize-wait" in probe.marks()
+    assert "quorum-lost-in-finalize-wait" in probe.coverage_points()
     assert "finalize" not in probe.timers
     probe.advance(400)
     assert probe.server.role == LOOKING
@@ -141,24 +141,24 @@ def test_a_lower_round_is_answered_and_not_counted() -> None:
     probe = Probe(2)
     probe.vote(3, LOOKING, 3, round=6)
     effects = probe.vote(1, LOOKING, 3, round=1)
-    answer = probe.told(1, effects)[-1]
+    answer = probe.notifications(1, effects)[-1]
     assert (answer.state, answer.leader, answer.round) == (LOOKING, 3, 6)
     assert 1 not in probe.server.recvset
 
 
-def test_a_voter_that_enters_our_round_late_is_told_our_better_vote_once() -> None:
+def test_a_voter_that_enters_our_round_late_receives_our_better_vote_once() -> None:
     """It dropped what we told it while it followed; ZooKeeper makes it wait for 200 ms."""
     probe = Probe(3)
     probe.connect(1)
-    answer = probe.told(1, probe.vote(1, LOOKING, 1, round=1))[-1]
+    answer = probe.notifications(1, probe.vote(1, LOOKING, 1, round=1))[-1]
     assert (answer.state, answer.leader, answer.round) == (LOOKING, 3, 1)
-    assert probe.told(1, probe.vote(1, LOOKING, 1, round=1)) == []
-    assert probe.told(1, probe.vote(1, LOOKING, 3, round=1)) == []
-    assert "late-voter-told" in probe.marks()
+    assert probe.notifications(1, probe.vote(1, LOOKING, 1, round=1)) == []
+    assert probe.notifications(1, probe.vote(1, LOOKING, 3, round=1)) == []
+    assert "late-voter-told" in probe.coverage_points()
 
 
 @pytest.mark.parametrize("leader", [99, 0, -(1 << 63)])
-def test_a_vote_for_a_stranger_is_ignored(leader: int) -> None:
+def test_a_vote_for_an_unknown_peer_is_ignored(leader: int) -> None:
     """ZOOKEEPER-2988; testLeaderOutOfView."""
     probe = Probe(2)
     probe.vote(3, LOOKING, leader, zxid=z(9, 9), epoch=9)
@@ -211,7 +211,7 @@ def test_a_server_joins_a_leader_whose_followers_report_other_zxids_and_rounds()
     assert probe.server.role == FOLLOWING
 
 
-def test_a_leader_that_nobody_hears_is_not_followed() -> None:
+def test_a_leader_that_reaches_nobody_is_not_followed() -> None:
     """ZOOKEEPER-131: followers elect a dead leader from each other's memory."""
     probe = Probe(2, servers=5)
     for sid in (1, 3, 4):
@@ -219,7 +219,7 @@ def test_a_leader_that_nobody_hears_is_not_followed() -> None:
     assert probe.server.role == LOOKING
 
 
-def test_what_a_server_said_as_follower_is_forgotten_when_it_looks_again() -> None:
+def test_what_a_server_sent_as_follower_is_forgotten_when_it_looks_again() -> None:
     """Deviation: ZooKeeper keeps a voter's last settled vote for the whole call of lookForLeader."""
     probe = Probe(1, servers=5)
     probe.vote(3, FOLLOWING, 5, round=7)
@@ -235,9 +235,9 @@ def test_a_settled_server_answers_looking_ones_with_its_final_vote_and_round() -
     probe.vote(1, LOOKING, 3)
     probe.advance(200)
     effects = probe.vote(2, LOOKING, 2, round=9)
-    answer = probe.told(2, effects)[-1]
+    answer = probe.notifications(2, effects)[-1]
     assert (answer.state, answer.leader, answer.round) == (LEADING, 3, 1)
-    assert probe.told(1, probe.vote(1, FOLLOWING, 3)) == []
+    assert probe.notifications(1, probe.vote(1, FOLLOWING, 3)) == []
 
 
 def test_the_final_vote_gets_the_new_epoch_once_the_leader_serves() -> None:
@@ -247,7 +247,7 @@ def test_the_final_vote_gets_the_new_epoch_once_the_leader_serves() -> None:
     conn = probe.learner(1)
     probe.ack_epoch(conn, 0)
     probe.packet(conn, 3, z(1, 0))
-    answer = probe.told(2, probe.vote(2, LOOKING, 2))[-1]
+    answer = probe.notifications(2, probe.vote(2, LOOKING, 2))[-1]
     assert (answer.leader, answer.zxid, answer.round, answer.peer_epoch) == (3, 0, 1, 1)
 
 
@@ -257,8 +257,8 @@ def test_a_non_voter_that_asks_is_answered_and_changes_nothing() -> None:
     before = probe.server.proposal
     for state in (FOLLOWING, LEADING, OBSERVING):
         probe.vote(9, state, 9, zxid=z(9, 9), round=9, epoch=9)
-    assert probe.told(9) == [], "who has a leader does not ask"
-    (answer,) = probe.told(9, probe.vote(9, LOOKING, 9, zxid=z(9, 9), round=9, epoch=9))
+    assert probe.notifications(9) == [], "who has a leader does not ask"
+    (answer,) = probe.notifications(9, probe.vote(9, LOOKING, 9, zxid=z(9, 9), round=9, epoch=9))
     assert (answer.state, answer.leader, answer.round) == (LOOKING, 2, 1)
     assert probe.server.proposal == before
     assert probe.server.round == 1
@@ -271,7 +271,7 @@ def test_an_observer_asks_and_answers_nobody() -> None:
     for sid in (1, 2, 4):
         probe.connect(sid)
     probe.server.round = 5
-    seen = {sid: len(probe.told(sid)) for sid in (1, 4)}
+    seen = {sid: len(probe.notifications(sid)) for sid in (1, 4)}
     probe.vote(1, LOOKING, 2, round=1)
     probe.vote(4, LOOKING, 2, round=1)
     probe.vote(1, FOLLOWING, 2, round=4)
@@ -279,17 +279,17 @@ def test_an_observer_asks_and_answers_nobody() -> None:
     assert probe.server.role == OBSERVING
     probe.vote(1, LOOKING, 2, round=5)
     probe.vote(4, LOOKING, 2, round=5)
-    assert {sid: len(probe.told(sid)) for sid in (1, 4)} == seen
+    assert {sid: len(probe.notifications(sid)) for sid in (1, 4)} == seen
 
 
 def test_the_interval_between_notifications_doubles_up_to_its_maximum() -> None:
     """Section 3.4: 0.2, 0.6, 1.4, 3.0 s ... after the start."""
     probe = Probe(1, servers=5, max_notification_interval_ms=1600)
     probe.vote(2, LOOKING, 2)
-    began, times = probe.now, []
+    started_at, times = probe.now, []
     for _ in range(80):
-        if probe.told(2, probe.advance(100)):
-            times.append((probe.now - began) // MS)
+        if probe.notifications(2, probe.advance(100)):
+            times.append((probe.now - started_at) // MS)
         probe.vote(2, LOOKING, 2)
     assert times == [200, 600, 1400, 3000, 4600, 6200, 7800]
 
@@ -303,23 +303,23 @@ def test_something_new_takes_the_interval_back() -> None:
         probe.vote(1, LOOKING, 2)
     assert probe.server.interval > 5000 * MS
     probe.vote(3, LOOKING, 1)
-    assert "back-off-reset" in probe.marks()
-    assert not probe.told(1, probe.advance(199))
-    assert probe.told(1, probe.advance(1))
+    assert "back-off-reset" in probe.coverage_points()
+    assert not probe.notifications(1, probe.advance(199))
+    assert probe.notifications(1, probe.advance(1))
 
 
 def test_something_new_does_not_put_off_what_is_due_sooner() -> None:
     probe = Probe(2, servers=5)
     probe.vote(1, LOOKING, 2)
-    assert "back-off-reset" not in probe.marks(), "the interval is the shortest there is"
+    assert "back-off-reset" not in probe.coverage_points(), "the interval is the shortest there is"
     for _ in range(20):
         probe.advance(1000)
         probe.vote(1, LOOKING, 2)
     probe.advance((probe.timers["election"] - probe.now) / MS - 50)
     probe.vote(1, LOOKING, 2)
     probe.vote(3, LOOKING, 1)
-    assert not probe.told(1, probe.advance(49))
-    assert probe.told(1, probe.advance(1))
+    assert not probe.notifications(1, probe.advance(49))
+    assert probe.notifications(1, probe.advance(1))
 
 
 def test_a_settled_vote_takes_the_interval_back_once() -> None:
@@ -334,7 +334,7 @@ def test_a_settled_vote_takes_the_interval_back_once() -> None:
         assert (probe.server.interval < interval) is expected
 
 
-def test_a_vote_heard_before_does_not_take_the_interval_back() -> None:
+def test_a_repeated_vote_does_not_reset_the_interval() -> None:
     """Or two servers without a quorum would keep each other talking for ever."""
     probe = Probe(2, servers=5)
     probe.vote(1, LOOKING, 2)
@@ -391,7 +391,7 @@ def test_who_is_led_to_the_last_round_stays_in_it_and_is_elected_there() -> None
 @pytest.mark.parametrize(
     ("zxid", "round_", "epoch"), [(0, MAX_ROUND + 1, 0), (0, 9, MAX_EPOCH + 1), (z(MAX_EPOCH + 1, 0), 9, 1)]
 )
-def test_votes_with_numbers_that_lead_nowhere_are_not_heard(state: int, zxid: int, round_: int, epoch: int) -> None:
+def test_votes_with_numbers_that_lead_nowhere_are_ignored(state: int, zxid: int, round_: int, epoch: int) -> None:
     probe = Probe(2)
     before = (probe.server.round, probe.server.proposal)
     for sid in (1, 3):
@@ -405,7 +405,7 @@ def test_followers_of_our_round_count_whatever_their_epoch() -> None:
     probe.vote(1, FOLLOWING, 3, epoch=0)
     probe.vote(3, LEADING, 3, epoch=1)
     assert probe.server.role == FOLLOWING
-    assert "joined-in-round" in probe.marks()
+    assert "joined-in-round" in probe.coverage_points()
 
 
 def test_a_notification_with_a_higher_config_version_changes_nothing() -> None:
@@ -421,7 +421,7 @@ def test_our_notifications_carry_the_configuration_at_version_zero() -> None:
     """Section 2.4, trap 1."""
     probe = Probe(2)
     probe.connect(3)
-    message = probe.told(3)[0]
+    message = probe.notifications(3)[0]
     assert message.version == 2
     assert message.config is not None
     assert message.config.split("\n") == [
@@ -446,11 +446,11 @@ def test_an_observer_asks_again_at_least_every_400_ms() -> None:
     for _ in range(80):
         probe.vote(1, LOOKING, 2)
         probe.advance(100)
-    seen = len(probe.told(1))
+    seen = len(probe.notifications(1))
     for _ in range(40):
         probe.vote(1, LOOKING, 2)
         probe.advance(100)
-    assert len(probe.told(1)) - seen == 10
+    assert len(probe.notifications(1)) - seen == 10
 
 
 def test_an_observer_learns_the_leader_by_asking() -> None:
@@ -461,8 +461,8 @@ def test_an_observer_learns_the_leader_by_asking() -> None:
     probe.replace(server)
     for sid in (1, 2):
         probe.connect(sid)
-    asked = probe.told(1)[0]
-    assert (asked.state, asked.leader, asked.peer_epoch) == (LOOKING, -(1 << 63), -(1 << 63))
+    requests = probe.notifications(1)[0]
+    assert (requests.state, requests.leader, requests.peer_epoch) == (LOOKING, -(1 << 63), -(1 << 63))
     probe.vote(1, FOLLOWING, 2, round=4)
     probe.vote(2, LEADING, 2, round=4)
     assert server.role == OBSERVING

@@ -190,7 +190,7 @@ def test_a_transaction_that_only_the_dead_leader_has_exists_nowhere_later() -> N
     for host in world.hosts.values():
         assert host.server is not None
         assert set(host.server.database.nodes) == {"/", "/together"}
-    assert "snapshot-sync" in world.marks or "truncation" in world.marks
+    assert "snapshot-sync" in world.coverage_points or "truncation" in world.coverage_points
 
 
 def test_a_learner_far_behind_gets_a_snapshot_of_a_leader_whose_log_was_cut() -> None:
@@ -202,7 +202,7 @@ def test_a_learner_far_behind_gets_a_snapshot_of_a_leader_whose_log_was_cut() ->
         disk.snapshot_zxid, disk.snapshot = z(4, 9), nodes
     world.start_all()
     world.run_until(world.settled, 3)
-    assert "snapshot-sync" in world.marks
+    assert "snapshot-sync" in world.coverage_points
     assert set(world.server(1).database.nodes) == {"/", "/old"}
     assert world.hosts[1].disk.snapshot_zxid == z(4, 9)
     world.restart(1)
@@ -259,7 +259,7 @@ def test_reports_are_json_and_say_what_changed() -> None:
     phases = [e["phase"] for _, sid, e in world.reports if sid == 3]
     assert phases == ["election", "discovery", "discovery", "synchronization", "broadcast"]
     for sid in world.hosts:
-        values = [value for _, who, value in world.reports if who == sid]
+        values = [value for _, server_id, value in world.reports if server_id == sid]
         assert json.loads(json.dumps(values)) == values
         bare = [{k: v for k, v in value.items() if k not in ("evidence", "reason")} for value in values]
         assert all(a != b for a, b in pairwise(bare)), "no report says what the last one said"

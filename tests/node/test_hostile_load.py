@@ -1,7 +1,7 @@
 """Servers as processes under load that is meant to hurt: no election, and every server answers meanwhile.
 
 A server has one thread.  What a client or a learner sends in one burst must not keep it from what its peers and its
-timers need (`node/agent/round_robin.py`), and nobody who reads slowly may cost a follower its place (`node/agent/links.py`).
+timers need (`round_robin.py`), and no slow reader may cost a follower its connection (`links.py`).
 """
 
 from __future__ import annotations
@@ -86,11 +86,11 @@ def cpu_until_answer_s(pid: int, connection: socket.socket, question: bytes) -> 
     """
     connection.sendall(question)
     end = time.monotonic() + DEADLINE_S
-    began = unanswered = reading = cpu_s(pid)
+    started_at = unanswered = reading = cpu_s(pid)
     while not select.select([connection], [], [], 0.01)[0]:
         assert time.monotonic() < end, "the server does not answer"
         unanswered, reading = reading, cpu_s(pid)
-    return unanswered - began
+    return unanswered - started_at
 
 
 class Watched:
@@ -180,13 +180,13 @@ def next_is_ordered(connection: socket.socket, count: int) -> None:
 
 
 class Observer:
-    """A stranger who has registered with the leader as an observer."""
+    """An unknown peer who has registered with the leader as an observer."""
 
     def __init__(self, servers: Servers, leader: str) -> None:
         address = (servers.nodes[leader].address, SETTINGS.quorum_port)
         self.socket = socket.create_connection(address, DEADLINE_S)
         self.decoder = QuorumDecoder()
-        self.heard: list[QuorumPacket] = []
+        self.received: list[QuorumPacket] = []
         info = packets.encode_learner_info(packets.LearnerInfo(77, packets.PROTOCOL_VERSION, 0))
         self.send(QuorumPacket(OBSERVERINFO, 0, info))
         epoch = self.wait_for(LEADERINFO).zxid
@@ -200,16 +200,16 @@ class Observer:
 
     def wait_for(self, kind: int, count: int = 1) -> QuorumPacket:
         end = time.monotonic() + DEADLINE_S
-        while sum(packet.type == kind for packet in self.heard) < count:
+        while sum(packet.type == kind for packet in self.received) < count:
             assert time.monotonic() < end
             data = self.socket.recv(1 << 16)
             assert data, "the leader has closed the connection"
-            self.heard += [message for message in self.decoder.feed(data) if isinstance(message, QuorumPacket)]
-        return next(packet for packet in reversed(self.heard) if packet.type == kind)
+            self.received += [message for message in self.decoder.feed(data) if isinstance(message, QuorumPacket)]
+        return next(packet for packet in reversed(self.received) if packet.type == kind)
 
 
 def test_a_burst_of_forwarded_requests_delays_nobody_and_shares_its_syncs(three: Servers) -> None:
-    """3,000 creates in one write, from a stranger who observes; one sync each would take the leader many seconds."""
+    """3,000 creates in one write, from an unknown observer; one sync each would take the leader many seconds."""
     leader = three.wait_until_all_serve()
     observer = Observer(three, leader)
     requests = [
@@ -231,7 +231,7 @@ def test_a_burst_of_forwarded_requests_delays_nobody_and_shares_its_syncs(three:
     assert behind > len(requests) / 2
 
 
-def test_strangers_who_all_ask_for_a_snapshot_cost_nobody_anything(three: Servers) -> None:
+def test_unknown_peers_who_all_ask_for_a_snapshot_cost_nobody_anything(three: Servers) -> None:
     """100 observers outside the configuration, who never read the 8 MB that each asks for."""
     leader = three.wait_until_all_serve()
     address = (three.nodes[leader].address, SETTINGS.quorum_port)
@@ -245,9 +245,9 @@ def test_strangers_who_all_ask_for_a_snapshot_cost_nobody_anything(three: Server
     with contextlib.ExitStack() as stack, Watched(three, *three.hosts) as watched:
         for number in range(100):
             info = packets.encode_learner_info(packets.LearnerInfo(1000 + number, packets.PROTOCOL_VERSION, 0))
-            stranger = stack.enter_context(socket.create_connection(address, DEADLINE_S))
+            unknown_peer = stack.enter_context(socket.create_connection(address, DEADLINE_S))
             for packet in (QuorumPacket(OBSERVERINFO, 0, info), QuorumPacket(ACKEPOCH, 0, packets.encode_int32(0))):
-                stranger.sendall(encode(packet))
+                unknown_peer.sendall(encode(packet))
         three.wait_for("a snapshot", lambda: journal.read_text().count(asks) > before)
         three.wait_for("the end of all", lambda: "zk_learners\t2\n" in three.ask(leader, "mntr"))
     watched.nothing_happened()
@@ -278,22 +278,22 @@ def test_10_000_bad_connections_add_a_few_lines_to_the_log_and_nothing_to_the_jo
     leader = three.wait_until_all_serve()
     address = (three.nodes[leader].address, SETTINGS.election_port)
     journal = three.directories[leader] / "journal.jsonl"
-    before, began = three.log(leader), time.monotonic()
+    before, started_at = three.log(leader), time.monotonic()
     accepted = journal.read_text().count('"Accepted"')
 
-    def strangers() -> None:
+    def unknown_peers() -> None:
         for _ in range(2500):
             with socket.create_connection(address, DEADLINE_S) as connection, contextlib.suppress(ConnectionError):
                 connection.sendall(b"\xff" * 64)
                 connection.recv(1)
 
     with Watched(three, *three.hosts) as watched:
-        at_the_same_time(*(strangers for _ in range(4)))
+        at_the_same_time(*(unknown_peers for _ in range(4)))
     watched.nothing_happened()
     left_out = r"(\d+) more warnings were left out"
     three.wait_for("the count", lambda: sum(map(int, re.findall(left_out, three.log(leader)))) > 9000)
     added = three.log(leader)[len(before) :]
-    windows = 2 + (time.monotonic() - began) / WINDOW_S
+    windows = 2 + (time.monotonic() - started_at) / WINDOW_S
     assert 1 <= added.count("\n") <= windows * (BURST + 1)  # it may have warned before, in the same window
     assert len(added) <= windows * (BURST + 1) * (MAX_LENGTH + 50)
     assert journal.read_text().count('"Accepted"') == accepted, "the core heard of a bad connection"
@@ -306,11 +306,11 @@ def test_long_notifications_are_journaled_in_part_and_repeat(three: Servers) -> 
     sid = 99
     vote = Notification(0, sid, 0, 1, 0, 2, "\0" * 500_000)
     marker = Notification(0, sid, 0x7777, 1, 0, 2, "")
-    with socket.create_connection((three.nodes[leader].address, SETTINGS.election_port), DEADLINE_S) as stranger:
-        stranger.sendall(encode(InitialMessage(V1, sid, (("127.0.0.1", 3888),))))
+    with socket.create_connection((three.nodes[leader].address, SETTINGS.election_port), DEADLINE_S) as unknown_peer:
+        unknown_peer.sendall(encode(InitialMessage(V1, sid, (("127.0.0.1", 3888),))))
         before = journal.stat().st_size
         for message in (*[vote] * 20, marker):
-            stranger.sendall(encode(message))
+            unknown_peer.sendall(encode(message))
         three.wait_for("the last of them", lambda: f"[0,99,{0x7777}," in journal.read_text())
     assert journal.stat().st_size - before < 20 * 8 * MAX_CONFIG
     three.kill(leader)

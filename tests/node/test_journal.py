@@ -59,7 +59,7 @@ FULL = Config(
 )
 
 
-class Life:
+class JournaledServer:
     """A server that is alone in its ensemble, its disk and its journal; `crash` after a number of disk effects."""
 
     def __init__(self, path: Path) -> None:
@@ -77,7 +77,7 @@ class Life:
         self.journal.start(self.now, effects, config=ALONE, durable=durable, bug="", code="c")
         self.perform(effects)
 
-    def tell(self, event: Event, performed: int | None = None, behind: bool = False) -> None:
+    def deliver(self, event: Event, performed: int | None = None, behind: bool = False) -> None:
         self.now += 7
         effects = self.server.step(self.now, event)
         self.journal.step(self.now, event, effects, behind)
@@ -100,11 +100,11 @@ class Life:
 
     def serve(self) -> None:
         while not self.server.serving:
-            self.tell(self.next_timer())
+            self.deliver(self.next_timer())
 
     def create(self, number: int, performed: int | None = None, behind: bool = False) -> None:
         request = encode_create_request(CreateRequest(f"/{number}", b"data"))
-        self.tell(ClientRequest(5, number, 1, request, 99), performed, behind)
+        self.deliver(ClientRequest(5, number, 1, request, 99), performed, behind)
 
 
 def same(path: Path) -> tuple[int, int]:
@@ -117,53 +117,55 @@ def same(path: Path) -> tuple[int, int]:
     return starts, steps
 
 
-def test_a_life_after_a_power_cut_repeats_though_the_journal_lost_its_end(tmp_path: Path) -> None:
-    life = Life(tmp_path / "journal")
-    life.serve()
-    life.create(1)
-    lines = life.path.read_bytes().splitlines(keepends=True)
-    life.path.write_bytes(b"".join(lines[:2]))
-    os.utime(life.path, (1, 1))  # before the host booted
-    life.start()
-    life.serve()
-    assert same(life.path)[0] == 2
+def test_a_server_replays_after_a_power_cut_though_the_journal_lost_its_end(tmp_path: Path) -> None:
+    journaled = JournaledServer(tmp_path / "journal")
+    journaled.serve()
+    journaled.create(1)
+    lines = journaled.path.read_bytes().splitlines(keepends=True)
+    journaled.path.write_bytes(b"".join(lines[:2]))
+    os.utime(journaled.path, (1, 1))  # before the host booted
+    journaled.start()
+    journaled.serve()
+    assert same(journaled.path)[0] == 2
 
 
 @pytest.mark.parametrize("preloaded", [False, True], ids=["as it is", "under libfaketime"])
 def test_whether_the_host_has_booted_since_is_seen_under_libfaketime_too(preloaded: bool, tmp_path: Path) -> None:
     """Which counts the monotonic clock from 1970."""
     path = tmp_path / "journal"
-    Life(path).serve()
+    JournaledServer(path).serve()
     os.utime(path, (1, 1))
     library = capabilities.faketime_library() if preloaded else ""
     program = f"from onethrone.node.agent.journal import Journal; print(Journal({str(path)!r})._empty)"
     environment = os.environ | {"LD_PRELOAD": library or "", "FAKETIME": "+0s"}
-    said = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True)
-    assert said.stdout == "True\n"
+    output = subprocess.run(
+        [sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True
+    )
+    assert output.stdout == "True\n"
 
 
-def test_a_life_with_crashes_after_any_of_an_inputs_disk_writes_repeats(tmp_path: Path) -> None:
-    life = Life(tmp_path / "journal")
+def test_a_server_that_crashed_after_any_disk_write_replays(tmp_path: Path) -> None:
+    journaled = JournaledServer(tmp_path / "journal")
     for performed in (0, 1, 0, 1):
-        life.serve()
-        life.create(1000 + life.now)
-        life.create(life.now, performed)  # and here the process is killed
-        life.start()
-    found = life.disk.load()
-    assert len(found.log) == 6
-    assert found.current_epoch == 4
+        journaled.serve()
+        journaled.create(1000 + journaled.now)
+        journaled.create(journaled.now, performed)  # and here the process is killed
+        journaled.start()
+    matches = journaled.disk.load()
+    assert len(matches.log) == 6
+    assert matches.current_epoch == 4
     starts, steps = same(tmp_path / "journal")
     assert starts == 5
     assert steps > 12
 
 
 def test_a_disk_that_another_hand_changed_between_two_starts_is_noticed(tmp_path: Path) -> None:
-    life = Life(tmp_path / "journal")
-    life.serve()
-    life.create(1)
-    life.create(2)
-    life.disk.log.clear()  # the last input may have left its transaction unwritten, but not the one before
-    life.start()
+    journaled = JournaledServer(tmp_path / "journal")
+    journaled.serve()
+    journaled.create(1)
+    journaled.create(2)
+    journaled.disk.log.clear()  # the last input may have left its transaction unwritten, but not the one before
+    journaled.start()
     with pytest.raises(JournalError, match="does not follow from the journal"):
         same(tmp_path / "journal")
 
@@ -171,22 +173,22 @@ def test_a_disk_that_another_hand_changed_between_two_starts_is_noticed(tmp_path
 @pytest.mark.parametrize("synced", range(4))
 def test_a_crash_before_or_after_the_sync_that_appends_share_repeats(tmp_path: Path, synced: int) -> None:
     """Group commit: of three creates, the last two `behind`, any first ones may be on the disk."""
-    life = Life(tmp_path / "journal")
-    life.serve()
-    life.create(1)
-    before = len(life.disk.log)
+    journaled = JournaledServer(tmp_path / "journal")
+    journaled.serve()
+    journaled.create(1)
+    before = len(journaled.disk.log)
     for number in range(3):
-        life.create(10 + number, performed=int(number < synced), behind=number > 0)
-    assert len(life.disk.log) == before + synced
-    life.start()
-    life.serve()
-    life.create(2)
+        journaled.create(10 + number, performed=int(number < synced), behind=number > 0)
+    assert len(journaled.disk.log) == before + synced
+    journaled.start()
+    journaled.serve()
+    journaled.create(2)
     assert same(tmp_path / "journal")[0] == 2
 
 
 def test_another_core_gives_another_digest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    life = Life(tmp_path / "journal")
-    life.serve()
+    journaled = JournaledServer(tmp_path / "journal")
+    journaled.serve()
     monkeypatch.setattr("onethrone.node.protocol.election.FINALIZE_WAIT_MS", 201)
     with pytest.raises(AssertionError):
         same(tmp_path / "journal")
@@ -198,9 +200,9 @@ def entries(path: Path, notes: list[str] | None = None) -> list[Entry]:
 
 def test_every_changed_byte_is_noticed_with_its_line_or_cuts_the_end(tmp_path: Path) -> None:
     path = tmp_path / "journal"
-    life = Life(path)
-    life.serve()
-    life.create(1)
+    journaled = JournaledServer(path)
+    journaled.serve()
+    journaled.create(1)
     data = path.read_bytes()
     whole = entries(path)
     rng = random.Random(1)
@@ -226,19 +228,19 @@ def test_every_changed_byte_is_noticed_with_its_line_or_cuts_the_end(tmp_path: P
 
 def test_a_server_starts_after_a_last_checksum_that_is_not_ascii_and_reading_names_that_line(tmp_path: Path) -> None:
     path = tmp_path / "journal"
-    life = Life(path)
-    life.serve()
+    journaled = JournaledServer(path)
+    journaled.serve()
     *before, last = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join(before) + last[:9] + b"\xff" + last[10:])
-    life.start()
+    journaled.start()
     with pytest.raises(JournalError, match=f":{len(before) + 1}: changed"):
         entries(path)
 
 
 def test_a_cut_last_line_is_passed_over_with_a_note_and_removed_by_the_next_start(tmp_path: Path) -> None:
     path = tmp_path / "journal"
-    life = Life(path)
-    life.serve()
+    journaled = JournaledServer(path)
+    journaled.serve()
     data = path.read_bytes()
     last = data[:-1].rfind(b"\n") + 1
     for size in range(last + 1, len(data)):
@@ -246,7 +248,7 @@ def test_a_cut_last_line_is_passed_over_with_a_note_and_removed_by_the_next_star
         notes: list[str] = []
         assert len(entries(path, notes)) == data.count(b"\n") - 1
         assert len(notes) == 1
-    life.start()  # without its last input, whose effects were never let go
+    journaled.start()  # without its last input, whose effects were never let go
     assert path.read_bytes().startswith(data[:last] + b'{"crc":')
     assert len(entries(path)) == data.count(b"\n")
 
@@ -290,18 +292,18 @@ def test_every_kind_of_event_is_tried_below() -> None:
     assert set(events.Event.__args__) == tried  # type: ignore[attr-defined]
 
 
-@given(told=st.lists(EVENTS, max_size=5))
-def test_every_event_comes_back(tmp_path_factory: pytest.TempPathFactory, told: list[Event]) -> None:
+@given(delivered=st.lists(EVENTS, max_size=5))
+def test_every_event_comes_back(tmp_path_factory: pytest.TempPathFactory, delivered: list[Event]) -> None:
     path = tmp_path_factory.mktemp("journal") / "journal"
     journal = Journal(str(path))
-    for now, event in enumerate(told):
+    for now, event in enumerate(delivered):
         journal.step(now, event, [])
     journal.close()
-    found = entries(path)
-    assert found == [JournalStep(now, event, digest([])) for now, event in enumerate(told)]
+    matches = entries(path)
+    assert matches == [JournalStep(now, event, digest([])) for now, event in enumerate(delivered)]
     assert all(
         isinstance(step, JournalStep) and type(step.event) is type(event)
-        for step, event in zip(found, told, strict=True)
+        for step, event in zip(matches, delivered, strict=True)
     )
 
 

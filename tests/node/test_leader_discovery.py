@@ -28,7 +28,7 @@ from tests.node.leading import elected, serving, types
 from tests.node.probe import Probe, durable, shape, z
 
 
-def test_the_new_epoch_is_above_every_accepted_one_and_on_disk_before_it_is_told() -> None:
+def test_the_new_epoch_is_above_every_accepted_one_and_on_disk_before_it_is_sent() -> None:
     """testLeaderBehind; ZOOKEEPER-1291."""
     probe = elected()
     seen = len(probe.effects)
@@ -55,7 +55,7 @@ def test_followers_alone_make_no_epoch_and_those_that_left_stay_counted() -> Non
     assert probe.server.role == LEADING
 
 
-def test_observers_and_strangers_are_not_counted() -> None:
+def test_observers_and_unknown_peers_are_not_counted() -> None:
     """ZOOKEEPER-2959, LeaderWithObserverTest."""
     probe = elected(5, 5)
     strange = [probe.learner(9, accepted=3), probe.learner(8, accepted=3, kind=OBSERVERINFO)]
@@ -163,7 +163,7 @@ def test_a_follower_with_a_better_history_is_sent_away(own: int, epoch: int, zxi
     probe.ack_epoch(conn, epoch, zxid)
     assert probe.hung_up(conn)
     assert probe.server.phase == "discovery"
-    assert "follower-ahead" in probe.marks()
+    assert "follower-ahead" in probe.coverage_points()
 
 
 def test_minus_one_counts_for_nobody_and_is_synchronised_all_the_same() -> None:
@@ -185,10 +185,10 @@ def test_an_epoch_that_a_needed_voter_had_accepted_before_is_given_up_at_once() 
     probe.ack_epoch(conn, -1)
     assert probe.server.role == LOOKING
     assert probe.hung_up(conn)
-    assert "epoch-burnt" in probe.marks()
+    assert "epoch-burnt" in probe.coverage_points()
 
 
-def test_a_promise_that_was_heard_counts_though_its_server_connects_again() -> None:
+def test_a_promise_that_arrived_counts_though_its_server_connects_again() -> None:
     """It answers -1 then, and the epoch can still be won."""
     probe = elected(5, 5)
     first, second = probe.learner(1), probe.learner(2)
@@ -200,7 +200,7 @@ def test_a_promise_that_was_heard_counts_though_its_server_connects_again() -> N
     assert probe.server.phase == "synchronization"
 
 
-def test_the_fixed_epoch_is_told_to_late_comers_however_high_theirs_is() -> None:
+def test_the_fixed_epoch_is_sent_to_late_comers_however_high_theirs_is() -> None:
     """Section 5.3: they will refuse it, if they are no members that we would do without for ever."""
     probe = elected()
     probe.learner(1, accepted=0)
@@ -288,7 +288,7 @@ def test_disloyal_voters_end_the_attempt_when_no_quorum_is_left_without_them() -
         assert probe.server.role == LEADING, "what was said within half a second is the election's"
     probe.vote(4, LOOKING, 4, round=2)
     assert probe.server.role == LOOKING
-    assert "disloyal-voters" in probe.marks()
+    assert "disloyal-voters" in probe.coverage_points()
     assert probe.reports()[-1]["evidence"] == {"looking": [1, 2, 4]}
 
 

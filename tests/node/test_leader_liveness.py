@@ -33,7 +33,7 @@ def test_nobody_is_pinged_before_its_newleader() -> None:
     assert [types(probe.packets(conn)) for conn in conns] == [[LEADERINFO], [LEADERINFO]]
 
 
-def test_a_timer_that_is_told_too_soon_is_not_due() -> None:
+def test_a_timer_that_fires_too_soon_is_not_due() -> None:
     probe, conn = serving()
     assert not probe.step(TimerDue("leader"))
     assert not probe.step(TimerDue("no such timer"))
@@ -65,7 +65,7 @@ def test_the_quorum_is_counted_once_a_tick() -> None:
     probe.lose(conn)
     probe.advance(200)
     assert probe.server.role == LOOKING
-    assert "quorum-lost-while-leading" in probe.marks()
+    assert "quorum-lost-while-leading" in probe.coverage_points()
 
 
 def test_a_follower_that_acknowledges_what_it_is_sent_is_kept() -> None:
@@ -78,7 +78,7 @@ def test_a_follower_that_acknowledges_what_it_is_sent_is_kept() -> None:
     assert not probe.hung_up(conn)
 
 
-def test_a_leader_that_hears_its_followers_leads_on() -> None:
+def test_a_leader_whose_followers_answer_leads_on() -> None:
     probe, conn = serving()
     for _ in range(50):
         probe.advance(100)
@@ -136,7 +136,7 @@ def test_a_follower_that_acknowledges_nothing_is_closed_though_it_answers_pings(
         probe.advance(100)
         probe.packet(conn, PING, 0, b"")
     assert probe.hung_up(conn)
-    assert "transaction-timeout" in probe.marks()
+    assert "transaction-timeout" in probe.coverage_points()
 
 
 def test_what_was_sent_during_a_synchronisation_is_to_be_acknowledged_within_sync_limit_of_uptodate() -> None:
@@ -165,7 +165,7 @@ def test_a_leader_that_steps_down_closes_every_learner() -> None:
     assert probe.hung_up(late)
 
 
-def test_a_packet_of_a_connection_that_was_closed_is_not_heard() -> None:
+def test_a_packet_of_a_connection_that_was_closed_is_ignored() -> None:
     probe, conn = serving()
     create(probe, 1)
     probe.learner(1, accepted=1)

@@ -105,12 +105,12 @@ def test_outstanding_proposals_come_without_commit_and_their_acks_count_anew() -
     assert types(probe.packets(late)) == [LEADERINFO, DIFF, PROPOSAL, NEWLEADER]
     probe.packet(first, ACK, z(1, 1))
     assert types(probe.packets(late))[-1] == NEWLEADER, "the COMMIT is held"
-    assert "commit-held" in probe.marks()
+    assert "commit-held" in probe.coverage_points()
     probe.packet(late, ACK, z(1, 0))
     assert types(probe.packets(late))[-2:] == [UPTODATE, COMMIT]
 
 
-def test_an_observer_hears_of_a_transaction_when_it_is_committed() -> None:
+def test_an_observer_receives_a_transaction_when_it_is_committed() -> None:
     """Section 5.5: outstanding proposals are for participants only; section 5.6: INFORM."""
     probe, first = serving()
     create(probe, 1)

@@ -57,7 +57,7 @@ def test_a_proposal_that_comes_again_is_acknowledged_again_and_not_logged() -> N
         effects = propose(probe, conn, zxid)
         assert shape(effects) == [ACK]
         assert probe.packets(conn, effects)[0].zxid == zxid
-    assert "proposal-again" in probe.marks()
+    assert "proposal-again" in probe.coverage_points()
     propose(probe, conn, z(1, 2))
     assert probe.hung_up(conn), "what lies between is not in our history"
 
@@ -85,7 +85,7 @@ def test_a_log_is_compacted_by_half_when_it_is_as_long_as_its_servers_limit(sid:
     assert isinstance(stored, StoreSnapshot)
     assert (stored.zxid, [t.zxid for t in stored.txns]) == (z(1, 25), [z(1, c) for c in range(26, limit + 1)])
     assert set(packets.decode_snapshot(stored.stream)) == {"/", *(f"/{z(1, c):x}" for c in range(1, 26))}
-    assert "log-compacted" in probe.marks()
+    assert "log-compacted" in probe.coverage_points()
 
 
 def test_a_log_may_be_one_transaction_long() -> None:
@@ -121,7 +121,7 @@ def test_a_silent_leader_is_left(phase: str, limit_ms: int) -> None:
     probe.advance(1)
     assert probe.server.role == LOOKING
     assert probe.hung_up(conn)
-    assert "leader-silent" in probe.marks()
+    assert "leader-silent" in probe.coverage_points()
 
 
 def test_a_leader_that_pings_is_kept() -> None:
@@ -136,7 +136,7 @@ def test_a_lost_leader_is_noticed_at_once() -> None:
     probe, conn = serving()
     effects = probe.lose(conn)
     assert probe.server.role == LOOKING
-    assert probe.told(2, effects), "everybody hears of it in the same step"
+    assert probe.notifications(2, effects), "everybody hears of it in the same step"
 
 
 def test_a_client_of_a_follower_is_answered_when_its_transaction_commits() -> None:
@@ -159,8 +159,8 @@ def test_sync_is_answered_when_the_leader_says_so() -> None:
 def test_each_client_is_answered_by_its_own_transaction() -> None:
     """A client is known by its session, and its request by its cxid; sync is answered by SYNC alone."""
     probe, conn = serving()
-    asked = [(1, 1, packets.SYNC_OP), (1, 2, packets.CREATE_SESSION), (2, 1, packets.CREATE), (1, 1, packets.CREATE)]
-    for session, cxid, kind in asked:
+    requests = [(1, 1, packets.SYNC_OP), (1, 2, packets.CREATE_SESSION), (2, 1, packets.CREATE), (1, 1, packets.CREATE)]
+    for session, cxid, kind in requests:
         probe.step(ClientRequest(session, cxid, kind, packets.encode_int32(4000), 0))
     record = packets.encode_create_txn(packets.CreateTxn("/a", b""))
     answers = []
@@ -183,7 +183,7 @@ def test_each_client_is_answered_by_its_own_transaction() -> None:
     ]
 
 
-def test_a_follower_tells_its_leader_whose_sessions_live() -> None:
+def test_a_follower_reports_to_its_leader_whose_sessions_live() -> None:
     """Section 5.8: a real leader ends the sessions that no PING reply names."""
     probe, conn = serving()
     probe.step(ClientRequest(5, 1, packets.CREATE_SESSION, packets.encode_int32(4000), 0))

@@ -36,9 +36,9 @@ def test_a_refused_dial_is_tried_again_soon_and_not_for_ever() -> None:
     probe = Probe(1)
     probe.vote(2, FOLLOWING, 3)
     probe.vote(3, 2, 3)
-    began, times = probe.now, []
+    started_at, times = probe.now, []
     while probe.server.role == FOLLOWING:
-        times.append((probe.now - began) // 1_000_000)
+        times.append((probe.now - started_at) // 1_000_000)
         probe.step(Lost(leader_dials(probe)[-1].conn, "refused"))
         if probe.server.role == FOLLOWING:
             probe.advance(max(0.0, (probe.timers["leader-retry"] - probe.now) / 1e6))

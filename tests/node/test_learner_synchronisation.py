@@ -71,7 +71,7 @@ def test_what_the_leader_sends_again_is_never_off_the_disk() -> None:
     effects = probe.packet(conn, NEWLEADER, z(6, 0))
     assert shape(effects)[0] == TruncateLog(z(4, 4))
     assert not [e for e in effects if isinstance(e, AppendTxns)]
-    assert "history-differs" in probe.marks()
+    assert "history-differs" in probe.coverage_points()
 
 
 def test_a_connection_lost_before_newleader_leaves_everything_as_it_was() -> None:
@@ -121,7 +121,7 @@ def test_a_truncation_to_before_any_other_snapshot_ends_it(zxid: int) -> None:
     nodes = packets.encode_snapshot({"/": b""})
     probe, conn = synchronizing(Durable(4, 4, z(4, 3), nodes, (txn(z(4, 4)),)), epoch=6)
     probe.packet(conn, TRUNC, zxid)
-    assert "leader-misbehaved" in probe.marks()
+    assert "leader-misbehaved" in probe.coverage_points()
 
 
 def test_a_truncation_to_a_snapshot_itself_is_a_plain_one() -> None:
@@ -129,7 +129,7 @@ def test_a_truncation_to_a_snapshot_itself_is_a_plain_one() -> None:
     probe, conn = synchronizing(Durable(4, 4, z(4, 0), nodes, (txn(z(4, 1)),)), epoch=6)
     probe.packet(conn, TRUNC, z(4, 0))
     assert TruncateLog(z(4, 0)) in probe.packet(conn, NEWLEADER, z(6, 0))
-    assert "truncation" in probe.marks()
+    assert "truncation" in probe.coverage_points()
 
 
 def test_a_truncation_to_the_start_of_an_epoch_goes_to_the_last_transaction_before_it() -> None:
@@ -145,7 +145,7 @@ def test_what_comes_in_place_of_an_announced_snapshot_ends_it(kind: int) -> None
     probe.packet(conn, SNAP, z(4, 9))
     probe.packet(conn, kind, z(5, 0), packets.encode_txn(txn(z(4, 10))))
     assert probe.hung_up(conn)
-    assert "leader-misbehaved" in probe.marks()
+    assert "leader-misbehaved" in probe.coverage_points()
 
 
 @pytest.mark.parametrize(("kind", "announced"), [(DIFF, 0), (SNAP, 1)])
@@ -200,7 +200,7 @@ def test_a_synchronisation_that_cannot_be_ends(kind: int, zxid: int) -> None:
     probe, conn = synchronizing(durable(4, 4, z(4, 1), z(4, 2)), epoch=5)
     probe.packet(conn, kind, zxid, packets.encode_txn(txn(zxid)))
     assert probe.hung_up(conn)
-    assert "leader-misbehaved" in probe.marks()
+    assert "leader-misbehaved" in probe.coverage_points()
 
 
 @pytest.mark.parametrize("zxids", [(z(4, 1),), (z(3, 1),), (z(4, 3), z(4, 2)), (z(4, 2), z(4, 2))])
@@ -261,7 +261,7 @@ def test_history_is_not_applied_before_uptodate() -> None:
 
 def test_an_epoch_beyond_the_last_one_is_not_promised() -> None:
     probe, _ = synchronizing(epoch=MAX_EPOCH + 1)
-    assert "leader-misbehaved" in probe.marks()
+    assert "leader-misbehaved" in probe.coverage_points()
     assert probe.server.accepted_epoch == 0
 
 
@@ -270,15 +270,15 @@ def test_a_synchronisation_of_no_epoch_is_left(kind: int) -> None:
     for zxid in (z(MAX_EPOCH + 1, 0), -1):
         probe, conn = synchronizing()
         probe.packet(conn, kind, zxid)
-        assert "leader-misbehaved" in probe.marks()
+        assert "leader-misbehaved" in probe.coverage_points()
 
 
 def test_a_transaction_of_no_epoch_is_left() -> None:
     probe, conn = synchronizing()
     probe.packet(conn, DIFF, 0)
     propose(probe, conn, z(MAX_EPOCH + 1, 1))
-    assert "leader-misbehaved" in probe.marks()
+    assert "leader-misbehaved" in probe.coverage_points()
     probe, conn = serving()
     propose(probe, conn, z(MAX_EPOCH + 1, 1))
-    assert "leader-misbehaved" in probe.marks()
+    assert "leader-misbehaved" in probe.coverage_points()
     assert probe.server.database.last_zxid == 0

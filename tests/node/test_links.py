@@ -46,9 +46,9 @@ class LinksAlone:
             tick_ms=tick_ms,
             sync_limit=1,
         )
-        self.told: list[Event] = []
+        self.delivered: list[Event] = []
         self.lines: list[str] = []
-        self.links = Links(self.config, self.told.append, lambda level, text: self.lines.append(text))
+        self.links = Links(self.config, self.delivered.append, lambda level, text: self.lines.append(text))
 
     async def connect(self, port: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         return await asyncio.open_connection(self.address, self.ports[port])
@@ -68,12 +68,12 @@ class LinksAlone:
 
 @contextlib.asynccontextmanager
 async def world(tick_ms: int = 60_000) -> AsyncIterator[LinksAlone]:
-    it = LinksAlone(tick_ms)
-    await it.links.start()
+    instance = LinksAlone(tick_ms)
+    await instance.links.start()
     try:
-        yield it
+        yield instance
     finally:
-        it.links.close()
+        instance.links.close()
 
 
 def run(main: Callable[[], Awaitable[None]]) -> None:
@@ -84,20 +84,20 @@ def run(main: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(bounded())
 
 
-def test_an_accepted_connection_is_told_with_its_first_message_and_lost_once() -> None:
+def test_an_accepted_connection_is_delivered_with_its_first_message_and_lost_once() -> None:
     async def main() -> None:
         async with world() as w:
             _, writer = await w.connect(ELECTION)
             data = encode(HELLO) + encode(VOTE)
             for at in range(len(data)):
-                assert w.told == [] or at >= len(encode(HELLO))
+                assert w.delivered == [] or at >= len(encode(HELLO))
                 writer.write(data[at : at + 1])
                 await writer.drain()
-            await w.until(lambda: len(w.told) == 3)
-            assert w.told == [Accepted(2, ELECTION), Received(2, HELLO), Received(2, VOTE)]
+            await w.until(lambda: len(w.delivered) == 3)
+            assert w.delivered == [Accepted(2, ELECTION), Received(2, HELLO), Received(2, VOTE)]
             writer.close()
-            await w.until(lambda: len(w.told) == 4)
-            assert w.told[3] == Lost(2, "closed by the peer")
+            await w.until(lambda: len(w.delivered) == 4)
+            assert w.delivered[3] == Lost(2, "closed by the peer")
             assert w.lines == []
             assert not w.links.all
 
@@ -108,24 +108,24 @@ def test_a_dial_is_answered_once_and_connects_both_ways() -> None:
     async def main() -> None:
         async with world() as w:
             w.links.dial(Dial(1, QUORUM, 1, (w.address, w.ports[QUORUM]), 5000))
-            await w.until(lambda: w.told)
-            assert w.told == [Connected(1)]
+            await w.until(lambda: w.delivered)
+            assert w.delivered == [Connected(1)]
             ping = QuorumPacket(PING, 7, None)
             w.links.send(Send(1, ping))
-            await w.until(lambda: len(w.told) == 3)
-            assert w.told[1:] == [Accepted(2, QUORUM), Received(2, ping)]
+            await w.until(lambda: len(w.delivered) == 3)
+            assert w.delivered[1:] == [Accepted(2, QUORUM), Received(2, ping)]
             stream = encode_snapshot({"/a": bytes(200_000)})
             w.links.send(Send(2, QuorumPacket(15, 9, None)))
             w.links.send(Send(2, SnapshotStream(9, stream)))
             w.links.hang_up(HangUp(2))
-            await w.until(lambda: len(w.told) == 6)
-            assert w.told[3:5] == [Received(1, QuorumPacket(15, 9, None)), Received(1, SnapshotStream(9, stream))]
-            assert w.told[5] == Lost(1, "closed by the peer")
+            await w.until(lambda: len(w.delivered) == 6)
+            assert w.delivered[3:5] == [Received(1, QuorumPacket(15, 9, None)), Received(1, SnapshotStream(9, stream))]
+            assert w.delivered[5] == Lost(1, "closed by the peer")
 
     run(main)
 
 
-def test_a_dial_that_fails_or_times_out_is_lost_once_and_one_hung_up_is_never_told() -> None:
+def test_a_dial_that_fails_or_times_out_is_lost_once_and_one_hung_up_is_never_reported() -> None:
     async def main() -> None:
         async with world() as w:
             with socket.create_server((w.address, 0), backlog=0) as full:
@@ -136,8 +136,8 @@ def test_a_dial_that_fails_or_times_out_is_lost_once_and_one_hung_up_is_never_to
                     filler.connect_ex(address)
                 w.links.dial(Dial(1, ELECTION, 3, address, 300))
                 w.links.dial(Dial(3, ELECTION, 3, address, 60_000))
-                await w.until(lambda: w.told)
-                assert w.told == [
+                await w.until(lambda: w.delivered)
+                assert w.delivered == [
                     Lost(1, f"cannot connect to server 3 at {address[0]}:{address[1]}: no connection within 300 ms")
                 ]
                 w.links.hang_up(HangUp(3))
@@ -145,8 +145,8 @@ def test_a_dial_that_fails_or_times_out_is_lost_once_and_one_hung_up_is_never_to
                     filler.close()
             w.links.dial(Dial(5, ELECTION, 3, address, 5000))
             w.links.dial(Dial(7, ELECTION, 3, ("no..host", 1), 20_000))
-            await w.until(lambda: len(w.told) == 3)
-            assert {event.conn for event in w.told[1:] if isinstance(event, Lost)} == {5, 7}
+            await w.until(lambda: len(w.delivered) == 3)
+            assert {event.conn for event in w.delivered[1:] if isinstance(event, Lost)} == {5, 7}
             assert not w.links.dials
             assert not w.links.conns
 
@@ -170,17 +170,17 @@ def test_a_peer_that_stalls_is_closed_within_its_patience_with_one_line(sent: by
     run(main)
 
 
-def test_a_peer_that_said_all_it_began_may_be_silent_for_long() -> None:
+def test_a_peer_without_a_partial_message_may_be_silent_for_long() -> None:
     async def main() -> None:
         async with world(tick_ms=500) as w:
             idle = await w.connect_saying(ELECTION, encode(HELLO))
-            await w.until(lambda: len(w.told) == 2)
+            await w.until(lambda: len(w.delivered) == 2)
             for _ in range(3):  # three strangers are put out meanwhile, each after the whole patience
                 reader, writer = await w.connect(QUORUM)
                 with contextlib.suppress(ConnectionError):
                     await reader.read()
                 writer.close()
-            assert len(w.told) == 2
+            assert len(w.delivered) == 2
             assert len(w.lines) == 3
             idle.close()
 
@@ -192,57 +192,57 @@ def test_a_peer_that_does_not_read_is_lost_at_a_bound_and_a_snapshot_may_pass_it
         async with world() as w:
             _, writer = await w.connect(QUORUM)
             writer.write(encode(QuorumPacket(PING, 0, None)))
-            await w.until(lambda: len(w.told) == 2)
+            await w.until(lambda: len(w.delivered) == 2)
             w.links.send(Send(2, SnapshotStream(1, bytes(3 * SLOW_FROM))))
             assert w.lines == []
             packet = Send(2, QuorumPacket(PING, 0, bytes(1 << 20)))
             for _ in range(MAX_UNSENT // (1 << 20) + 16):
                 w.links.send(packet)
-            await w.until(lambda: len(w.told) == 3)
-            assert isinstance(w.told[2], Lost)
-            assert "it does not read" in w.told[2].reason
+            await w.until(lambda: len(w.delivered) == 3)
+            assert isinstance(w.delivered[2], Lost)
+            assert "it does not read" in w.delivered[2].reason
             assert len(w.lines) == 1
             writer.close()
 
     run(main)
 
 
-def test_of_a_long_configuration_in_a_notification_only_the_beginning_is_told() -> None:
-    """The journal keeps what is told, and a stranger may send 500 kB at a time."""
+def test_of_a_long_configuration_in_a_notification_only_the_beginning_is_delivered() -> None:
+    """The journal keeps what is told, and an unknown peer may send 500 kB at a time."""
 
     async def main() -> None:
         async with world() as w:
             _, writer = await w.connect(ELECTION)
             long = Notification(0, 1, 2, 3, 4, 2, "x" * 500_000)
             writer.write(encode(HELLO) + encode(long) + encode(VOTE))
-            await w.until(lambda: len(w.told) == 4)
+            await w.until(lambda: len(w.delivered) == 4)
             cut = Notification(0, 1, 2, 3, 4, 2, "x" * MAX_CONFIG)
-            assert w.told[2:] == [Received(2, cut), Received(2, VOTE)]
+            assert w.delivered[2:] == [Received(2, cut), Received(2, VOTE)]
             writer.close()
 
     run(main)
 
 
-def test_a_slow_reader_holds_up_requests_until_it_reads_and_never_what_else_is_said() -> None:
+def test_a_slow_reader_holds_up_requests_until_it_reads_and_never_other_messages() -> None:
     async def main() -> None:
         async with world() as w:
             reader, slow = await w.connect(QUORUM)
             slow.write(encode(QuorumPacket(PING, 0, None)))
-            await w.until(lambda: len(w.told) == 2)
+            await w.until(lambda: len(w.delivered) == 2)
             value = QuorumPacket(PING, 0, bytes(1 << 20))
             while not w.links.slow:
                 w.links.send(Send(2, value))
             _, other = await w.connect(QUORUM)
             request = QuorumPacket(REQUEST, -1, b"x")
             other.write(encode(QuorumPacket(PING, 1, None)) + encode(request))
-            await w.until(lambda: len(w.told) == 4)
-            assert w.told[3] == Received(4, QuorumPacket(PING, 1, None))
+            await w.until(lambda: len(w.delivered) == 4)
+            assert w.delivered[3] == Received(4, QuorumPacket(PING, 1, None))
             slow.write(encode(QuorumPacket(PING, 2, None)))  # it may speak itself, too
-            await w.until(lambda: len(w.told) == 5)
-            assert w.told[4] == Received(2, QuorumPacket(PING, 2, None))
-            while len(w.told) == 5:
+            await w.until(lambda: len(w.delivered) == 5)
+            assert w.delivered[4] == Received(2, QuorumPacket(PING, 2, None))
+            while len(w.delivered) == 5:
                 assert await asyncio.wait_for(reader.read(1 << 20), DEADLINE_S)
-            assert w.told[5] == Received(4, request)
+            assert w.delivered[5] == Received(4, request)
             assert w.lines == []
             slow.close()
             other.close()
@@ -254,14 +254,14 @@ def test_a_reader_that_has_stopped_holds_up_requests_for_half_the_patience_at_mo
     async def main() -> None:
         async with world(tick_ms=2000) as w:
             stopped = await w.connect_saying(QUORUM, encode(QuorumPacket(PING, 0, None)))
-            await w.until(lambda: len(w.told) == 2)
+            await w.until(lambda: len(w.delivered) == 2)
             while not w.links.slow:
                 w.links.send(Send(2, QuorumPacket(PING, 0, bytes(1 << 20))))
             other = await w.connect_saying(QUORUM, encode(QuorumPacket(REQUEST, -1, b"x")))
-            await w.until(lambda: any(event == Received(4, QuorumPacket(REQUEST, -1, b"x")) for event in w.told))
+            await w.until(lambda: any(event == Received(4, QuorumPacket(REQUEST, -1, b"x")) for event in w.delivered))
             assert not w.links.slow
-            await w.until(lambda: any(isinstance(event, Lost) for event in w.told))
-            lost = [event for event in w.told if isinstance(event, Lost)]
+            await w.until(lambda: any(isinstance(event, Lost) for event in w.delivered))
+            lost = [event for event in w.delivered if isinstance(event, Lost)]
             assert [event.conn for event in lost] == [2]
             assert "it does not read" in lost[0].reason
             stopped.close()
@@ -270,18 +270,18 @@ def test_a_reader_that_has_stopped_holds_up_requests_for_half_the_patience_at_mo
     run(main)
 
 
-def test_silent_strangers_make_room_for_a_newcomer() -> None:
+def test_silent_connections_make_room_for_a_newcomer() -> None:
     async def main() -> None:
         async with world() as w:
             silent = [await w.connect(ELECTION) for _ in range(MAX_ACCEPTED + 20)]
             _, writer = await w.connect(ELECTION)
             writer.write(encode(HELLO))
-            await w.until(lambda: len(w.told) == 2)
-            assert w.told == [Accepted(2, ELECTION), Received(2, HELLO)]
+            await w.until(lambda: len(w.delivered) == 2)
+            assert w.delivered == [Accepted(2, ELECTION), Received(2, HELLO)]
             await w.until(lambda: len(w.links.all) == MAX_ACCEPTED)
             assert len(w.lines) == 21
-            for _, stranger in silent:
-                stranger.close()
+            for _, unknown_peer in silent:
+                unknown_peer.close()
             writer.close()
 
     run(main)
@@ -291,12 +291,12 @@ def test_a_hung_up_peer_that_never_reads_is_cut_off_at_last() -> None:
     async def main() -> None:
         async with world(tick_ms=300) as w:
             writer = await w.connect_saying(QUORUM, encode(QuorumPacket(PING, 0, None)))
-            await w.until(lambda: len(w.told) == 2)
+            await w.until(lambda: len(w.delivered) == 2)
             w.links.send(Send(2, SnapshotStream(1, bytes(3 * SLOW_FROM))))
             w.links.hang_up(HangUp(2))
             assert w.links.all
             await w.until(lambda: not w.links.all)
-            assert len(w.told) == 2
+            assert len(w.delivered) == 2
             writer.close()
 
     run(main)
@@ -314,12 +314,12 @@ def test_listening_on_all_addresses_is_possible() -> None:
         w.ports = dict(zip((ELECTION, QUORUM), free_ports(), strict=True))
         own = Member(1, w.address, w.ports[QUORUM], w.ports[ELECTION])
         config = replace(w.config, members=(own,), listen_on_all_ips=True)
-        links = Links(config, w.told.append, lambda level, text: None)
+        links = Links(config, w.delivered.append, lambda level, text: None)
         await links.start()
         try:
             with socket.create_connection(("127.0.0.77", w.ports[ELECTION]), DEADLINE_S) as connection:
                 connection.sendall(encode(HELLO))
-                await w.until(lambda: len(w.told) == 2)
+                await w.until(lambda: len(w.delivered) == 2)
         finally:
             links.close()
 
@@ -335,40 +335,40 @@ def test_learners_outside_the_configuration_wait_until_this_server_serves_and_th
         async with world() as w:
             serving = False
             w.links.serving = lambda: serving
-            _, stranger = await w.connect(QUORUM)
-            stranger.write(encode(learner(77)))
+            _, unknown_peer = await w.connect(QUORUM)
+            unknown_peer.write(encode(learner(77)))
             await w.until(lambda: any(link.waits for link in w.links.all))
             _, member = await w.connect(QUORUM)
             member.write(encode(learner(1)))
-            await w.until(lambda: len(w.told) == 2)
-            assert w.told == [Accepted(2, QUORUM), Received(2, learner(1))]
+            await w.until(lambda: len(w.delivered) == 2)
+            assert w.delivered == [Accepted(2, QUORUM), Received(2, learner(1))]
             serving = True
-            await w.until(lambda: len(w.told) == 4)
-            assert w.told[2:] == [Accepted(4, QUORUM), Received(4, learner(77))]
-            stranger.close()
+            await w.until(lambda: len(w.delivered) == 4)
+            assert w.delivered[2:] == [Accepted(4, QUORUM), Received(4, learner(77))]
+            unknown_peer.close()
             member.close()
 
     run(main)
 
 
-def test_what_a_stranger_costs_is_rested_from_before_the_next_stranger_and_not_before_a_member() -> None:
+def test_unknown_peers_are_throttled_and_members_are_not() -> None:
     async def main() -> None:
         async with world() as w:
             ack = QuorumPacket(ACKEPOCH, 0, bytes(4))
             w.links.rest(3600.0)
-            _, stranger = await w.connect(QUORUM)
-            stranger.write(encode(learner(77)) + encode(ack))
-            await w.until(lambda: len(w.told) == 2)
+            _, unknown_peer = await w.connect(QUORUM)
+            unknown_peer.write(encode(learner(77)) + encode(ack))
+            await w.until(lambda: len(w.delivered) == 2)
             _, member = await w.connect(QUORUM)
             member.write(encode(learner(1)) + encode(ack))
-            await w.until(lambda: len(w.told) == 5)
-            assert w.told[2:] == [Accepted(4, QUORUM), Received(4, learner(1)), Received(4, ack)]
+            await w.until(lambda: len(w.delivered) == 5)
+            assert w.delivered[2:] == [Accepted(4, QUORUM), Received(4, learner(1)), Received(4, ack)]
             w.links.rest(0.0)
-            w.links.turns.ready(w.links.conns[2])
-            await w.until(lambda: len(w.told) == 6)
-            assert w.told[5] == Received(2, ack)
-            assert 0 < w.links.strangers_from <= asyncio.get_running_loop().time()
-            stranger.close()
+            w.links.scheduler.ready(w.links.conns[2])
+            await w.until(lambda: len(w.delivered) == 6)
+            assert w.delivered[5] == Received(2, ack)
+            assert 0 < w.links.next_unknown_sync_at <= asyncio.get_running_loop().time()
+            unknown_peer.close()
             member.close()
 
     run(main)

@@ -197,9 +197,9 @@ def test_malformed_frames_end_their_connection_with_a_line_or_count_and_disturb_
     attack(warm_up)  # what is allocated once and kept
     before = {host: servers.events(host) for host in servers.hosts}
     memory, open_files = resident_bytes(pid), descriptors(pid)
-    began = time.monotonic()
+    started_at = time.monotonic()
     written = attack(FRAMES)
-    took_s = time.monotonic() - began
+    took_s = time.monotonic() - started_at
     grown = resident_bytes(pid) - memory
     servers.wait_for("a line or a count", lambda: closed(servers.log(leader)) - lines >= warm_up + FRAMES)
     logged = closed(servers.log(leader)) - lines - warm_up

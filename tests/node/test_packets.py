@@ -164,7 +164,7 @@ DECODERS: list[Callable[[bytes], Any]] = [
     packets.decode_request, packets.decode_create_txn, packets.decode_error_txn, packets.decode_snapshot,
     packets.decode_connect_request, packets.decode_request_header, packets.decode_create_request, packets.decode_path,
 ]  # fmt: skip
-GOOD = [
+VALID = [
     packets.encode_learner_info(LearnerInfo(1, 2, 3)), packets.encode_ping_sessions({1: 2}),
     packets.encode_txn(Txn(1, 2, 3, 4, 5, b"6")), packets.encode_create_txn(CreateTxn("/a", b"b")),
     packets.encode_snapshot({"/a/b": b"c"}), packets.encode_create_request(CreateRequest("/a", b"b")),
@@ -174,12 +174,12 @@ GOOD = [
 @pytest.mark.parametrize("decode", DECODERS, ids=lambda decode: decode.__name__)
 @given(
     data=st.one_of(
-        st.binary(max_size=200), st.tuples(st.sampled_from(GOOD), st.integers(0, 250), st.binary(max_size=4))
+        st.binary(max_size=200), st.tuples(st.sampled_from(VALID), st.integers(0, 250), st.binary(max_size=4))
     )
 )
 def test_garbage_gives_a_value_or_a_wire_error_and_nothing_else(decode: Callable[[bytes], Any], data: Any) -> None:
     if not isinstance(data, bytes):
-        good, where, change = data
-        data = good[:where] + change + good[where + len(change) + 1 :]
+        valid, where, change = data
+        data = valid[:where] + change + valid[where + len(change) + 1 :]
     with suppress(WireError):
         decode(data)

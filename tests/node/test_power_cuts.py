@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from onethrone.node import bugs
 from onethrone.node.agent.storage import Disk, StorageEffect, StorageError
 from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
-from tests.node.stored import EMPTY, LIFE, live, restart, txn
+from tests.node.stored import EMPTY, STORAGE_STEPS, live, restart, txn
 
 FORGETFUL = sorted(name for name in bugs.names() if bugs.load(name).unsynced)
 
@@ -26,35 +26,35 @@ EFFECTS = st.one_of(
 )
 
 
-def states_of(life: list[StorageEffect]) -> list[Durable]:
+def states_of(incarnation: list[StorageEffect]) -> list[Durable]:
     """What the disk holds before the first effect, and after each."""
     disk = Disk(EMPTY)
     states = [disk.load()]
-    for effect in life:
+    for effect in incarnation:
         disk.perform(effect)
         states.append(disk.load())
     return states
 
 
 @settings(max_examples=40, suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture])
-@given(life=st.lists(EFFECTS, min_size=1, max_size=8), crash_at=st.integers(0, 60), torn=st.floats(0, 1))
+@given(incarnation=st.lists(EFFECTS, min_size=1, max_size=8), crash_at=st.integers(0, 60), torn=st.floats(0, 1))
 def test_no_power_cut_takes_back_what_was_done(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, life: list[StorageEffect], crash_at: int, torn: float
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, incarnation: list[StorageEffect], crash_at: int, torn: float
 ) -> None:
-    life = [StoreEpoch("acceptedEpoch", 5), *life]
+    incarnation = [StoreEpoch("acceptedEpoch", 5), *incarnation]
     folder = tmp_path / "server"
     try:
-        done, _ = live(folder, monkeypatch, (crash_at, torn, True), life)
-        assert restart(folder) in states_of(life)[done : done + 2]
+        done, _ = live(folder, monkeypatch, (crash_at, torn, True), incarnation)
+        assert restart(folder) in states_of(incarnation)[done : done + 2]
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
 
 def forgets(folder: Path, monkeypatch: pytest.MonkeyPatch, bug: str, crash_at: int, lose_unsynced: bool) -> bool:
     """Whether a server with the bug finds less than it was told was done, or cannot even start."""
-    done, _ = live(folder, monkeypatch, (crash_at, 0.0, lose_unsynced), LIFE, bugs.load(bug).unsynced)
+    done, _ = live(folder, monkeypatch, (crash_at, 0.0, lose_unsynced), STORAGE_STEPS, bugs.load(bug).unsynced)
     try:
-        return restart(folder) not in states_of(LIFE)[done : done + 2]
+        return restart(folder) not in states_of(STORAGE_STEPS)[done : done + 2]
     except StorageError:
         return True
     finally:

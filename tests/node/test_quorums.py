@@ -20,7 +20,7 @@ def test_majority_of_five_counts_voters_only(sids: set[int], expected: bool) -> 
 @pytest.mark.parametrize(
     ("sids", "expected"), [({1}, False), ({1, 4, 5}, False), ({1, 4, 5, 6}, False), ({1, 2}, True)]
 )
-def test_observers_and_strangers_do_not_help_a_majority(sids: set[int], expected: bool) -> None:
+def test_observers_and_unknown_peers_do_not_help_a_majority(sids: set[int], expected: bool) -> None:
     assert Majority(frozenset({1, 2, 3})).is_quorum(sids) is expected
 
 
@@ -110,5 +110,5 @@ def test_any_two_quorums_share_a_voter(ensemble: dict[int, tuple[int, int]]) -> 
     groups = {g: frozenset(s for s in voters if ensemble[s][0] == g) for g in {ensemble[s][0] for s in voters}}
     quorums = Hierarchical(groups, {s: ensemble[s][1] for s in voters})
     subsets = [set(c) for size in range(len(voters) + 1) for c in combinations(voters, size)]
-    found = [subset for subset in subsets if quorums.is_quorum(subset)]
-    assert all(a & b for a in found for b in found)
+    result = [subset for subset in subsets if quorums.is_quorum(subset)]
+    assert all(a & b for a in result for b in result)

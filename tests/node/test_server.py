@@ -81,7 +81,7 @@ def test_an_election_of_somebody_unknown_is_repeated() -> None:
     assert [r["role"] for r in probe.reports()[1:]] == ["FOLLOWING", "LOOKING"]
 
 
-def test_a_server_whose_address_nobody_knows_is_not_dialled() -> None:
+def test_a_server_whose_address_nobody_knows_is_not_dialed() -> None:
     probe = Probe(1)
     probe.server.dial(77, Peer())
     effects = probe.take(probe.server.take_effects())

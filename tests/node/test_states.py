@@ -18,7 +18,7 @@ from onethrone.node.protocol.states import STATES, TRANSITIONS, ServerState
 from onethrone.node.wire.messages import LOOKING
 
 SEEDS_MAX = 60
-KNOWN = {(t.before, t.after): t.rule for t in TRANSITIONS}
+TRANSITION_PAIRS = {(t.before, t.after): t.rule for t in TRANSITIONS}
 PAGE = Path(__file__).parents[2] / "docs" / "states.md"
 
 
@@ -41,7 +41,7 @@ class Watched(Server):
             while frame is not None and frame.f_code.co_name not in ("step", "start"):
                 running.add(frame.f_code.co_name)
                 frame = frame.f_back  # type: ignore[assignment]
-            if KNOWN.get((before, after)) not in running:
+            if TRANSITION_PAIRS.get((before, after)) not in running:
                 self.wrong.append(f"{before} -> {after} by {sorted(running)}: {reason}")
         super().report(reason, evidence)
         assert isinstance(self.out[-1], Report) or before == after, "a transition is reported"
@@ -54,14 +54,14 @@ def test_what_happens_in_simulated_runs_is_in_the_table_and_all_of_the_table_hap
     for seed in range(SEEDS_MAX):
         simulate(seed, server_class=Watched, settings=SimulatorSettings(duration_s=120.0, observers=seed % 2))
         assert Watched.wrong == []
-        if KNOWN.keys() == Watched.happened:
+        if TRANSITION_PAIRS.keys() == Watched.happened:
             return
-    assert KNOWN.keys() == Watched.happened
+    assert TRANSITION_PAIRS.keys() == Watched.happened
 
 
 def test_the_table_is_whole() -> None:
     """Each state is entered and left, each rule is a method, and only a server that looks for a leader has no phase."""
-    assert len(KNOWN) == len(TRANSITIONS), "one row for each pair of states"
+    assert len(TRANSITION_PAIRS) == len(TRANSITIONS), "one row for each pair of states"
     assert {t.after for t in TRANSITIONS} == STATES.keys() == {t.before for t in TRANSITIONS if t.before is not None}
     assert all(hasattr(Server, t.rule) for t in TRANSITIONS)
     assert [state for state in STATES if state.role == LOOKING] == [states.ELECTING]

@@ -18,9 +18,9 @@ import onethrone.node.agent.storage
 from onethrone.node.agent.storage import Disk, Storage, StorageEffect, StorageError
 from onethrone.node.protocol.events import AppendTxns, Durable, StoreEpoch, StoreSnapshot, TruncateLog
 from onethrone.node.wire.packets import encode_snapshot
-from tests.node.stored import EMPTY, LIFE, Crash, CrashingOs, live, restart, start, txn
+from tests.node.stored import EMPTY, STORAGE_STEPS, Crash, CrashingOs, live, restart, start, txn
 
-MARK = 12
+MARKER = 12
 """Bytes of a mark."""
 
 
@@ -107,13 +107,13 @@ def test_epochs_are_checked_at_load_as_section_4_4_says(
         assert Path(caught.value.file).parent == tmp_path / "version-2"
 
 
-def test_every_cut_of_the_last_append_is_repaired_and_said(tmp_path: Path) -> None:
+def test_every_cut_of_the_last_append_is_repaired_and_logged(tmp_path: Path) -> None:
     write(tmp_path, AppendTxns((txn(1), txn(2))))
     log = tmp_path / "version-2/txnlog"
     whole = len(log.read_bytes())
     write(tmp_path, AppendTxns((txn(3), txn(4))))
     data = log.read_bytes()
-    complete = len(data) - MARK
+    complete = len(data) - MARKER
     for size in range(whole, complete):
         for tail in (b"", bytes(complete - size)):  # the file may have got its size before its bytes
             log.write_bytes(data[:size] + tail)
@@ -125,13 +125,13 @@ def test_every_cut_of_the_last_append_is_repaired_and_said(tmp_path: Path) -> No
     assert restart(tmp_path).log == (txn(1), txn(2), txn(5))
 
 
-def test_a_last_record_without_its_mark_is_kept_synced_and_marked(
+def test_a_last_record_without_its_marker_is_kept_synced_and_gets_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write(tmp_path, AppendTxns((txn(1), txn(2))))
     log = tmp_path / "version-2/txnlog"
     data = log.read_bytes()
-    complete = len(data) - MARK
+    complete = len(data) - MARKER
     for size in range(complete, len(data)):
         for tail in (b"", bytes(len(data) - size), bytes(len(data) - size) + b"torn"):
             log.write_bytes(data[:size] + tail)
@@ -147,14 +147,14 @@ def test_a_last_record_without_its_mark_is_kept_synced_and_marked(
             assert log.read_bytes() == data
 
 
-def test_a_host_that_lost_a_mark_and_kept_the_next_record_lost_nothing(tmp_path: Path) -> None:
+def test_a_host_that_lost_a_marker_and_kept_the_next_record_lost_nothing(tmp_path: Path) -> None:
     """Mark and next record go to the disk together, in any order; the next record was not said to be done."""
     write(tmp_path, AppendTxns((txn(1),)))
     log = tmp_path / "version-2/txnlog"
     first_ends = len(log.read_bytes())
     write(tmp_path, AppendTxns((txn(2),)))
     data = log.read_bytes()
-    without = data[: first_ends - MARK] + bytes(MARK) + data[first_ends:-MARK]
+    without = data[: first_ends - MARKER] + bytes(MARKER) + data[first_ends:-MARKER]
     log.write_bytes(without)
     assert restart(tmp_path).log == (txn(1), txn(2))
     log.write_bytes(without[:-1])
@@ -176,7 +176,7 @@ def test_any_changed_byte_of_any_synced_record_is_refused_with_file_and_offset(
         begins.append(len(log.read_bytes()))
     data = log.read_bytes()
     for begin, end in itertools.pairwise(begins):
-        for at in range(begin, end - MARK if begin else end):
+        for at in range(begin, end - MARKER if begin else end):
             changed = data[:at] + bytes([data[at] ^ bit]) + data[at + 1 :]
             log.write_bytes(changed)
             with pytest.raises(StorageError, match=f"damaged at offset {begin}[:,]") as caught:
@@ -192,12 +192,12 @@ def test_a_synced_record_that_became_zeros_is_refused(tmp_path: Path) -> None:
     begin = len(log.read_bytes())
     write(tmp_path, AppendTxns((txn(2, bytes(2000)),)))
     data = log.read_bytes()
-    log.write_bytes(data[:begin] + bytes(len(data) - MARK - begin) + data[-MARK:])
+    log.write_bytes(data[:begin] + bytes(len(data) - MARKER - begin) + data[-MARKER:])
     with pytest.raises(StorageError, match=f"damaged at offset {begin}, in a record that was synced"):
         restart(tmp_path)
 
 
-def test_a_value_that_looks_like_a_record_or_a_mark_does_not_make_a_torn_write_damage(tmp_path: Path) -> None:
+def test_a_value_that_looks_like_a_record_or_a_marker_does_not_make_a_torn_write_damage(tmp_path: Path) -> None:
     """A client chooses its values, and may have read this source."""
     write(tmp_path)
     log = tmp_path / "version-2/txnlog"
@@ -206,21 +206,21 @@ def test_a_value_that_looks_like_a_record_or_a_mark_does_not_make_a_torn_write_d
     hostile = log.read_bytes()[len(empty) :] + struct.pack(">QI", 40, zlib.crc32(struct.pack(">Q", 40)))
     write(tmp_path, TruncateLog(0), AppendTxns((txn(2, hostile + b"end"),)))
     data = log.read_bytes()
-    log.write_bytes(data[: -MARK - 1])
+    log.write_bytes(data[: -MARKER - 1])
     assert restart(tmp_path).log == ()
     assert log.read_bytes() == empty
 
 
-def test_a_log_without_marks_is_read_and_gets_them(tmp_path: Path) -> None:
+def test_a_log_without_markers_is_read_and_gets_them(tmp_path: Path) -> None:
     """Version 1, in which a damaged last record cannot be told from a torn one."""
     first = AppendTxns((txn(1), txn(2)))
     write(tmp_path, first)
     log = tmp_path / "version-2/txnlog"
     marked = log.read_bytes()
-    log.write_bytes(marked.replace(b"txnlog 2", b"txnlog 1")[:-MARK])
+    log.write_bytes(marked.replace(b"txnlog 2", b"txnlog 1")[:-MARKER])
     assert restart(tmp_path).log == (txn(1), txn(2))
     assert log.read_bytes() == marked
-    log.write_bytes(marked.replace(b"txnlog 2", b"txnlog 1")[:-MARK] + b"torn")
+    log.write_bytes(marked.replace(b"txnlog 2", b"txnlog 1")[:-MARKER] + b"torn")
     assert restart(tmp_path).log == (txn(1), txn(2))
     assert log.read_bytes() == marked
 
@@ -262,14 +262,14 @@ def test_a_folder_that_cannot_be_made_is_refused(tmp_path: Path) -> None:
 # ---- crashes -----------------------------------------------------------------------------------------------------
 
 
-def test_a_crash_at_any_instant_leaves_what_was_said_to_be_done_and_nothing_but_what_was_asked(
+def test_a_crash_at_any_instant_leaves_what_was_reported_done_and_nothing_but_what_was_asked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every prefix of the file operations, the last one whole, torn or undone; then a restart, and on to the end."""
     states = []
     disk = Disk(EMPTY)
     states.append(disk.load())
-    for effect in LIFE:
+    for effect in STORAGE_STEPS:
         disk.perform(effect)
         states.append(disk.load())
     folder = tmp_path / "server"
@@ -278,35 +278,35 @@ def test_a_crash_at_any_instant_leaves_what_was_said_to_be_done_and_nothing_but_
         for crash_at in range(200):
             done, complete = live(folder, monkeypatch, (crash_at, torn, lose_unsynced))
             crashed_in.add(done)
-            found = restart(folder)
-            assert found in states[done : done + 2], (crash_at, torn, lose_unsynced, done, found)
-            write(folder, *LIFE[states.index(found, done) :])
+            loaded = restart(folder)
+            assert loaded in states[done : done + 2], (crash_at, torn, lose_unsynced, done, loaded)
+            write(folder, *STORAGE_STEPS[states.index(loaded, done) :])
             assert restart(folder) == states[-1]
             shutil.rmtree(folder)
             if complete:
                 break
         assert complete, "the crashes did not reach the end of the life"
-        assert crashed_in == set(range(len(LIFE) + 1))
+        assert crashed_in == set(range(len(STORAGE_STEPS) + 1))
 
 
 @pytest.mark.parametrize("made", ["", "data", "data/version-2"])
 def test_a_folder_that_a_start_makes_outlasts_a_crash(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, made: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, created: str
 ) -> None:
     """A name that was made in a folder is on the disk once that folder is synced, and not when the new one is."""
     synced = []
-    (tmp_path / made).mkdir(parents=True, exist_ok=True)
+    (tmp_path / created).mkdir(parents=True, exist_ok=True)
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", lambda fd: synced.append(Path(os.readlink(f"/proc/self/fd/{fd}"))))
         Storage(str(tmp_path / "data"), lambda level, text: None).close()
     # The folder of the data is not ours to sync where it was there before us.
     above = tmp_path / "data"
     assert above in synced
-    assert (tmp_path in synced) == (made == "")
+    assert (tmp_path in synced) == (created == "")
 
 
 def test_a_crash_during_the_repair_of_a_crash_is_repaired_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    write(tmp_path, *LIFE[:7])  # the log is of epoch 2, currentEpoch still 1
+    write(tmp_path, *STORAGE_STEPS[:7])  # the log is of epoch 2, currentEpoch still 1
     with (tmp_path / "version-2/txnlog").open("ab") as file:
         file.write(b"\0\0\0torn")
     for crash_at in range(9):

@@ -25,13 +25,13 @@ def test_storms_break_no_promise(part: int) -> None:
 
 def test_storms_break_no_promise_when_logs_become_snapshots() -> None:
     """With a snapshot every few transactions SNAP is as common as DIFF."""
-    marks: set[str] = set()
+    coverage_points: set[str] = set()
     for seed in range(9000, 9120):
         try:
-            marks |= Storm(seed, snap_count=4).run().marks
+            coverage_points |= Storm(seed, snap_count=4).run().coverage_points
         except Broken as broken:
             raise AssertionError(f"seed {seed}: {broken}") from broken
-    assert {"log-compacted", "snapshot-sync"} <= marks
+    assert {"log-compacted", "snapshot-sync"} <= coverage_points
 
 
 def test_a_log_that_became_a_snapshot_is_found_again_after_a_crash() -> None:
@@ -58,12 +58,12 @@ RARE = {
 
 
 def test_storms_reach_the_rare_branches() -> None:
-    marks: set[str] = set()
+    coverage_points: set[str] = set()
     for seed in range(5000, 5400):
-        marks |= storm(seed).marks
-        if marks >= RARE:
+        coverage_points |= storm(seed).coverage_points
+        if coverage_points >= RARE:
             return
-    assert marks >= RARE, f"never reached: {sorted(RARE - marks)}"
+    assert coverage_points >= RARE, f"never reached: {sorted(RARE - coverage_points)}"
 
 
 @pytest.mark.parametrize(

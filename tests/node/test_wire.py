@@ -91,7 +91,7 @@ def initial(version: int, sid: int, length: int, address: bytes) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("data", "says"),
+    ("data", "expected"),
     [
         (initial(-1, 2, 5, b"n:123"), "unrecognized protocol version -1"),
         (initial(-65534, 2, 5, b"n:123"), "unrecognized protocol version -65534"),
@@ -110,11 +110,11 @@ def initial(version: int, sid: int, length: int, address: bytes) -> bytes:
         (initial(V1, 2, 6, b"\xff:1234"), "not UTF-8"),
     ],
 )
-def test_a_bad_initial_message_is_refused_with_the_reason(data: bytes, says: str) -> None:
+def test_a_bad_initial_message_is_refused_with_the_reason(data: bytes, expected: str) -> None:
     decoder = ElectionDecoder(True)
-    with pytest.raises(WireError, match=says):
+    with pytest.raises(WireError, match=expected):
         decoder.feed(data)
-    with pytest.raises(WireError, match=says):
+    with pytest.raises(WireError, match=expected):
         decoder.feed(b"more")
 
 
@@ -194,7 +194,7 @@ def test_authinfo_is_read_and_dropped() -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "says"),
+    ("data", "expected"),
     [
         ("00000000 0000000000000000 ffffffff", "unknown type 0"),
         ("00000014 0000000000000000 ffffffff", "unknown type 20"),
@@ -210,11 +210,11 @@ def test_authinfo_is_read_and_dropped() -> None:
         ("0000000f 0000000000000000 ffffffff ffffffff 00000000 00000000 00000001 2f 00000001 42", "missing signature"),
     ],
 )
-def test_a_malformed_packet_is_refused_with_the_reason(data: str, says: str) -> None:
+def test_a_malformed_packet_is_refused_with_the_reason(data: str, expected: str) -> None:
     decoder = QuorumDecoder()
-    with pytest.raises(WireError, match=says):
+    with pytest.raises(WireError, match=expected):
         decoder.feed(bytes.fromhex(data))
-    with pytest.raises(WireError, match=says):
+    with pytest.raises(WireError, match=expected):
         decoder.feed(b"")
 
 

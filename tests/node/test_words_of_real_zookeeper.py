@@ -43,8 +43,8 @@ def test_a_word_is_answered_in_zookeepers_very_form(ours: Servers, zookeeper: Se
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_what_mntr_and_conf_say_zookeeper_says_too(ours: Servers, zookeeper: Servers, role: str) -> None:
     for word, separator in (("mntr", "\t"), ("conf", "=")):
-        said = {line.split(separator)[0] for line in ask(ours, role, word).splitlines()}
-        assert said <= {line.split(separator)[0] for line in ask(zookeeper, role, word).splitlines()}
+        output = {line.split(separator)[0] for line in ask(ours, role, word).splitlines()}
+        assert output <= {line.split(separator)[0] for line in ask(zookeeper, role, word).splitlines()}
     mntr = dict(line.split("\t") for line in ask(ours, role, "mntr").splitlines())
     theirs = dict(line.split("\t") for line in ask(zookeeper, role, "mntr").splitlines())
     for key in ("zk_server_state", "zk_peer_state", "zk_quorum_size"):

@@ -63,22 +63,22 @@ class WrittenProbe(Probe):
 
     def step(self, event: Event) -> list[Effect]:
         self.names.refresh()
-        told = describe.event(event, self.names)
+        description = describe.event(event, self.names)
         effects = super().step(event)
         self.names.refresh()
-        self.write(told, effects)
+        self.write(description, effects)
         return effects
 
-    def write(self, told: str, effects: list[Effect]) -> None:
+    def write(self, description: str, effects: list[Effect]) -> None:
         """A step that is the same as the one before it, such as a timer that fell due again, is only counted."""
         done = [f"        {describe.effect(effect, self.names, self.now)}" for effect in effects]
         last = self.lines[self.last :]
-        if last[1:] == done and re.fullmatch(rf"    {re.escape(told)}( \(\d+ times\))?", last[0]):
+        if last[1:] == done and re.fullmatch(rf"    {re.escape(description)}( \(\d+ times\))?", last[0]):
             self.times += 1
-            self.lines[self.last] = f"    {told} ({self.times} times)"
+            self.lines[self.last] = f"    {description} ({self.times} times)"
         else:
             self.last, self.times = len(self.lines), 1
-            self.lines += [f"    {told}", *done]
+            self.lines += [f"    {description}", *done]
 
 
 class Transcript:
@@ -120,7 +120,7 @@ class Transcript:
         values = {"round": 1, "zxid": 0, "epoch": 0, **numbers(rest)}
         self.probe.vote(int(sid), STATE_NAMES.index(state), int(leader), **values)
 
-    def dialled(self, sid: str) -> None:
+    def dialed(self, sid: str) -> None:
         self.probe.step(Connected(self.last_dial(sid)))
 
     def dial_fails(self, sid: str) -> None:

@@ -73,10 +73,10 @@ class SmallLink:
 
     port: str
     sids: tuple[int, int]
-    lives: tuple[int, int]
+    incarnations: tuple[int, int]
     conns: list[int]
     up: bool = False
-    told: list[bool] = field(default_factory=lambda: [False, False])
+    notified: list[bool] = field(default_factory=lambda: [False, False])
     queues: tuple[list[Any], list[Any]] = field(default_factory=lambda: ([], []))
 
 
@@ -84,7 +84,7 @@ class SmallLink:
 class SmallHost:
     disk: Disk = field(default_factory=lambda: Disk(EMPTY))
     server: Server | None = None
-    life: int = 0
+    incarnation: int = 0
     links: dict[int, tuple[SmallLink, int]] = field(default_factory=dict)
     timers: dict[str, int] = field(default_factory=dict)
     next_accept: int = 2
@@ -115,7 +115,7 @@ class SmallWorld:
         self.queue: list[tuple[int, int, Callable[[], None]]] = []
         self.sequence = 0
         self.promises = Promises(self.hosts)
-        self.marks: set[str] = set()
+        self.coverage_points: set[str] = set()
         self.replies: list[Reply] = []
         self.reports: list[tuple[int, int, dict[str, Any]]] = []
         self.trace: list[tuple[int, int, Effect]] | None = None
@@ -138,15 +138,15 @@ class SmallWorld:
 
     def run_until(self, condition: Callable[[], bool], limit_s: float) -> float:
         """Run until the condition holds; returns after how many seconds.  Broken("convergence") at the limit."""
-        began = self.now
-        end = began + int(limit_s * SECOND)
+        started_at = self.now
+        end = started_at + int(limit_s * SECOND)
         if condition():
             return 0.0
         while self.queue and self.queue[0][0] <= end:
             self.now, _, action = heapq.heappop(self.queue)
             action()
             if condition():
-                return (self.now - began) / SECOND
+                return (self.now - started_at) / SECOND
         raise Broken("convergence", f"not within {limit_s} s: {self.describe()}")
 
     def describe(self) -> str:
@@ -160,7 +160,7 @@ class SmallWorld:
     def start(self, sid: int) -> None:
         host = self.hosts[sid]
         assert host.server is None
-        host.life += 1
+        host.incarnation += 1
         host.links, host.timers, host.next_accept = {}, {}, 2
         host.paused, host.backlog, host.crash_in = False, [], None
         durable = host.disk.load()
@@ -179,7 +179,7 @@ class SmallWorld:
         host.server = None
         links, host.links, host.timers = host.links, {}, {}
         for link, end in links.values():
-            link.told[end] = True
+            link.notified[end] = True
             self.post(link, end, None)
 
     def restart(self, sid: int) -> None:
@@ -188,23 +188,23 @@ class SmallWorld:
         self.start(sid)
 
     def pause(self, sid: int, seconds: float) -> None:
-        host, life = self.hosts[sid], self.hosts[sid].life
+        host, incarnation = self.hosts[sid], self.hosts[sid].incarnation
         host.paused = True
-        self.at(self.now + int(seconds * SECOND), lambda: self.resume(sid, life))
+        self.at(self.now + int(seconds * SECOND), lambda: self.resume(sid, incarnation))
 
-    def resume(self, sid: int, life: int) -> None:
+    def resume(self, sid: int, incarnation: int) -> None:
         host = self.hosts[sid]
-        if host.life != life or not host.paused:
+        if host.incarnation != incarnation or not host.paused:
             return
         host.paused = False
         backlog, host.backlog = host.backlog, []
         for event in backlog:
-            self.tell(sid, life, event)
+            self.deliver(sid, incarnation, event)
 
-    def tell(self, sid: int, life: int, event: Event) -> None:
+    def deliver(self, sid: int, incarnation: int, event: Event) -> None:
         host = self.hosts[sid]
         server = host.server
-        if server is None or host.life != life:
+        if server is None or host.incarnation != incarnation:
             return
         if host.paused:
             host.backlog.append(event)
@@ -250,12 +250,12 @@ class SmallWorld:
         elif isinstance(effect, HangUp):
             if effect.conn in host.links:
                 link, end = host.links.pop(effect.conn)
-                link.told[end] = True
+                link.notified[end] = True
                 self.post(link, end, None)
         elif isinstance(effect, Report):
             self.reports.append((self.now, sid, effect.value))
         elif isinstance(effect, Reached):
-            self.marks.add(effect.mark)
+            self.coverage_points.add(effect.point)
         elif isinstance(effect, Reply):
             self.replies.append(effect)
         elif isinstance(effect, STORAGE_EFFECTS):
@@ -266,8 +266,8 @@ class SmallWorld:
             host.timers.pop(effect.name, None)
             return
         host.timers[effect.name] = effect.due
-        life, event = host.life, TimerDue(effect.name)
-        self.at(max(effect.due, self.now), lambda: self.tell(sid, life, event))
+        incarnation, event = host.incarnation, TimerDue(effect.name)
+        self.at(max(effect.due, self.now), lambda: self.deliver(sid, incarnation, event))
 
     # ---- network ------------------------------------------------------------------------------------------------
 
@@ -277,25 +277,25 @@ class SmallWorld:
     def dial(self, sid: int, host: SmallHost, dial: Dial) -> None:
         target = int(dial.address[0][1:])
         other = self.hosts[target]
-        link = SmallLink(dial.port, (sid, target), (host.life, other.life), [dial.conn, 0])
+        link = SmallLink(dial.port, (sid, target), (host.incarnation, other.incarnation), [dial.conn, 0])
         host.links[dial.conn] = (link, 0)
-        life = host.life
+        incarnation = host.incarnation
 
         def arrive() -> None:
-            if self.hosts[sid].life != life or dial.conn not in self.hosts[sid].links:
+            if self.hosts[sid].incarnation != incarnation or dial.conn not in self.hosts[sid].links:
                 return
             if (sid, target) in self.cut or (target, sid) in self.cut:
                 lost = Lost(dial.conn, "timed out")
-                self.at(self.now + dial.timeout_ms * MS, lambda: self.tell(sid, life, lost))
+                self.at(self.now + dial.timeout_ms * MS, lambda: self.deliver(sid, incarnation, lost))
             elif other.server is None:
-                self.at(self.now + self.delay(), lambda: self.tell(sid, life, Lost(dial.conn, "refused")))
+                self.at(self.now + self.delay(), lambda: self.deliver(sid, incarnation, Lost(dial.conn, "refused")))
             else:
                 conn = other.next_accept
                 other.next_accept += 2
-                link.up, link.conns[1], link.lives = True, conn, (life, other.life)
+                link.up, link.conns[1], link.incarnations = True, conn, (incarnation, other.incarnation)
                 other.links[conn] = (link, 1)
-                self.at(self.now + self.delay(), lambda: self.tell(sid, life, Connected(dial.conn)))
-                self.tell(target, other.life, Accepted(conn, dial.port))
+                self.at(self.now + self.delay(), lambda: self.deliver(sid, incarnation, Connected(dial.conn)))
+                self.deliver(target, other.incarnation, Accepted(conn, dial.port))
 
         self.at(self.now + self.delay(), arrive)
 
@@ -305,24 +305,24 @@ class SmallWorld:
             return
         link.queues[end].append(message)
         if len(link.queues[end]) == 1:
-            self.at(self.now + self.delay(), lambda: self.deliver(link, end))
+            self.at(self.now + self.delay(), lambda: self.deliver_next(link, end))
 
-    def deliver(self, link: SmallLink, end: int) -> None:
+    def deliver_next(self, link: SmallLink, end: int) -> None:
         """Hand over the first message, and see to the next."""
         queue = link.queues[end]
         if not queue or (link.sids[end], link.sids[1 - end]) in self.cut:
             return
         message = queue.pop(0)
-        sid, life, conn = link.sids[1 - end], link.lives[1 - end], link.conns[1 - end]
+        sid, incarnation, conn = link.sids[1 - end], link.incarnations[1 - end], link.conns[1 - end]
         if queue:
-            self.at(self.now + self.delay(), lambda: self.deliver(link, end))
-        if link.told[1 - end]:
+            self.at(self.now + self.delay(), lambda: self.deliver_next(link, end))
+        if link.notified[1 - end]:
             return
         if message is None:
-            link.told[1 - end] = True
-            self.tell(sid, life, Lost(conn, "closed by the peer"))
+            link.notified[1 - end] = True
+            self.deliver(sid, incarnation, Lost(conn, "closed by the peer"))
         else:
-            self.tell(sid, life, Received(conn, message))
+            self.deliver(sid, incarnation, Received(conn, message))
 
     def cut_link(self, a: int, b: int) -> None:
         """Nothing gets from a to b."""
@@ -343,16 +343,16 @@ class SmallWorld:
                     if (link.sids[end], link.sids[1 - end]) in healed and (id(link), end) not in seen:
                         seen.add((id(link), end))
                         if link.queues[end]:
-                            self.at(self.now + self.delay(), partial(self.deliver, link, end))
+                            self.at(self.now + self.delay(), partial(self.deliver_next, link, end))
 
     def reset_connections(self, a: int, b: int) -> None:
         for link, _ in list(self.hosts[a].links.values()):
             if set(link.sids) == {a, b} and link.up:
                 for end in (0, 1):
-                    if not link.told[end]:
-                        link.told[end] = True
+                    if not link.notified[end]:
+                        link.notified[end] = True
                         link.queues[end].clear()
-                        self.tell(link.sids[end], link.lives[end], Lost(link.conns[end], "reset"))
+                        self.deliver(link.sids[end], link.incarnations[end], Lost(link.conns[end], "reset"))
 
     # ---- what is going on -----------------------------------------------------------------------------------------
 
@@ -387,13 +387,13 @@ class SmallWorld:
         self.cxid += 1
         payload = packets.encode_create_request(packets.CreateRequest(path or f"/n{self.cxid}", b"x"))
         request = ClientRequest(sid << 32, self.cxid, packets.CREATE, payload, 0)
-        self.tell(sid, self.hosts[sid].life, request)
+        self.deliver(sid, self.hosts[sid].incarnation, request)
         return self.cxid
 
     def sync(self, sid: int) -> int:
         self.cxid += 1
         request = ClientRequest(sid << 32, self.cxid, packets.SYNC_OP, packets.encode_path("/"), 0)
-        self.tell(sid, self.hosts[sid].life, request)
+        self.deliver(sid, self.hosts[sid].incarnation, request)
         return self.cxid
 
     def reply(self, cxid: int) -> Reply | None:

@@ -38,7 +38,7 @@ MUTATIONS = 200
 SEED = 20261201
 
 OURS_REFUSES = (
-    "not spoken by this server",
+    "not supported by this server",
     "is not the name or address of a host",
     r"a port of .* is not a number from 1 to 65535",
     r"'\+?0+' is not \[host:\]clientPort",
