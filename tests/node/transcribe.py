@@ -14,7 +14,7 @@ Directives, in which a zxid is written as 0x and hexadecimal digits, and `_` is 
       [log ZXID ...]                                configuration, or snap_at (a snapshot with one node, /old)
     > connect 2                                     the election connection with server 2 comes up
     > 2 votes LOOKING for 2 NAME=VALUE ...          a notification; NAME is zxid, round or epoch
-    > dialled 2 | dial of 2 fails                   the last dial of server 2 ends
+    > dialed 2 | dial of 2 fails                   the last dial of server 2 ends
     > lose 2                                        the last connection with server 2 is lost
     > N ms                                          time passes, timers fall due
     > 1 comes accepted=4 [observer]                 a learner dials the quorum port and introduces itself
@@ -180,7 +180,7 @@ ACTIONS = {
     r"server (\d+) of (\d+)( observer)?((?: \w+=\w+)*(?: log(?: \w+)+)?)": "server",
     r"connect (\d+)": "connect",
     r"(\d+) votes (\w+) for (-?\d+)((?: \w+=\w+)*)": "votes",
-    r"dialled (\d+)": "dialled",
+    r"dialed (\d+)": "dialed",
     r"dial of (\d+) fails": "dial_fails",
     r"lose (\d+)": "lose",
     r"(\d+) ms": "pass_time",
