@@ -43,7 +43,7 @@ from onethrone.harness.common import signals
 from onethrone.harness.simulator.branching import RunRecipe
 from onethrone.harness.simulator.guided import search as guided
 from onethrone.harness.simulator.simulated_run import SimulatedRun, SimulatorSettings
-from onethrone.harness.simulator.worker import make_processes
+from onethrone.harness.simulator.worker import ClusterExecutor, make_processes
 from onethrone.nemesis.schedule import Schedule
 
 BATCH = 8
@@ -379,7 +379,7 @@ class Sweep:
             self._retry(batch)
             return True
         except Exception as error:
-            if type(error).__name__ not in ("KilledWorker", "FutureCancelledError", "CommClosedError"):
+            if type(error).__name__ not in ("KilledWorker", "ChildDied", "FutureCancelledError", "CommClosedError"):
                 raise
             self._retry(batch)  # Dask tried the batch on several workers, and each died
             return False
@@ -437,7 +437,7 @@ def make_pool(jobs: int, scheduler: str = "") -> Pool:
         return Pool(executor, lambda: executor.shutdown(wait=True, cancel_futures=True), lambda: None, _kill)
     client = connect(scheduler)
     # pure=False: two batches are two tasks, also where their arguments are the same.
-    return Pool(client.get_executor(pure=False), client.close, lambda: _check(client))
+    return Pool(ClusterExecutor(client.get_executor(pure=False)), client.close, lambda: _check(client))
 
 
 def _kill() -> None:

@@ -1,4 +1,9 @@
-"""A process of a pool that runs seeds; it imports nothing of the simulator before it has chosen how to run it."""
+"""Worker processes that run seeds, on this machine or as children of Dask's workers.
+
+A worker process imports nothing of the simulator before it has chosen the compiled modules or the sources
+(`harness.simulator.compiled`).  A Dask worker cannot make that choice itself: it has imported the sources by the time
+that it unpickles a task, and `explore` needs them there.  So each of its threads hands its tasks to a child process.
+"""
 
 from __future__ import annotations
 
@@ -6,19 +11,23 @@ import contextlib
 import os
 import signal
 import threading
-from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
-from multiprocessing import parent_process
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor, Future, ProcessPoolExecutor
+from concurrent.futures.process import BrokenProcessPool
+from multiprocessing import current_process, parent_process
 from multiprocessing.context import SpawnContext, SpawnProcess
+from typing import Any, TypeVar
 
 from onethrone.harness.simulator import compiled
+
+T = TypeVar("T")
 
 
 def make_processes(jobs: int) -> ProcessPoolExecutor:
     """A pool with the given number of processes.
 
     Processes are not recycled between batches: memory is flat over seeds (tests/benchmarks), and a pool that
-    replaces its processes may wait for ever for the last ones (python/cpython#115634).
+    replaces its processes may wait forever for the last ones (python/cpython#115634).
     """
     with _safe_path():  # the pool starts multiprocessing's resource tracker
         return ProcessPoolExecutor(jobs, mp_context=_SafeContext(), initializer=_prepare)
@@ -27,15 +36,15 @@ def make_processes(jobs: int) -> ProcessPoolExecutor:
 @contextlib.contextmanager
 def _safe_path() -> Iterator[None]:
     """Start Python as with -P.  multiprocessing uses `python -c`, which would import from the working directory."""
-    before = os.environ.get("PYTHONSAFEPATH")
+    previous = os.environ.get("PYTHONSAFEPATH")
     os.environ["PYTHONSAFEPATH"] = "1"
     try:
         yield
     finally:
-        if before is None:
+        if previous is None:
             os.environ.pop("PYTHONSAFEPATH", None)
         else:
-            os.environ["PYTHONSAFEPATH"] = before
+            os.environ["PYTHONSAFEPATH"] = previous
 
 
 class _SafeProcess(SpawnProcess):
@@ -49,7 +58,7 @@ class _SafeContext(SpawnContext):
 
 
 def _prepare() -> None:
-    """Ctrl-C is for the sweep, whose death is ours too."""
+    """Ignore Ctrl-C (the parent handles it), exit with the parent, and load the simulator."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_die_with_parent, daemon=True).start()
     compiled.use()
@@ -59,8 +68,50 @@ def _prepare() -> None:
 
 
 def _die_with_parent() -> None:
-    """Without this a worker of a sweep that was killed waits for its next batch for ever."""
+    """Without this a worker of a sweep that was killed waits for its next batch forever."""
     parent = parent_process()
     if parent is not None:
         parent.join()
         os._exit(1)
+
+
+# ---- on a Dask cluster -----------------------------------------------------------------------------------------------
+
+
+class ChildDied(Exception):
+    """The child of a Dask worker died during a task.  The next task gets a new one."""
+
+
+class ClusterExecutor(Executor):
+    """Wraps Dask's executor, so that each task runs in a worker process."""
+
+    def __init__(self, dask_executor: Executor) -> None:
+        self._dask_executor = dask_executor
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        return self._dask_executor.submit(_call_in_child, fn, *args, **kwargs)
+
+
+class _Child(threading.local):
+    pool: ProcessPoolExecutor | None = None
+    started_without_build = False
+
+
+_child = _Child()
+
+
+def _call_in_child(function: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+    if _child.pool is not None and _child.started_without_build and compiled.is_built():
+        _child.pool.shutdown()
+        _child.pool = None
+    if _child.pool is None:
+        # Dask's nanny makes its worker a daemon, which may not have children lest they outlive it.  Ours never do.
+        current_process().daemon = False
+        _child.started_without_build = compiled.is_missing()
+        _child.pool = make_processes(1)
+    try:
+        return _child.pool.submit(function, *args, **kwargs).result()
+    except BrokenProcessPool as error:
+        _child.pool.shutdown()
+        _child.pool = None
+        raise ChildDied(str(error)) from None

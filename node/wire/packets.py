@@ -68,8 +68,8 @@ def decode_learner_info(data: Optional[bytes]) -> LearnerInfo:
     """8 bytes are a sid (protocol version 1), 12 a version too, 20 a config version too; less is no learner we know."""
     reader = Reader(data or b"", "LearnerInfo")
     sid = reader.int64("serverid")
-    protocol_version = reader.int32("protocolVersion") if reader.left >= 4 else 1
-    config_version = reader.int64("configVersion") if reader.left >= 8 else 0
+    protocol_version = reader.int32("protocolVersion") if reader.remaining >= 4 else 1
+    config_version = reader.int64("configVersion") if reader.remaining >= 8 else 0
     return LearnerInfo(sid, protocol_version, config_version)
 
 
@@ -295,7 +295,7 @@ def decode_connect_request(data: bytes) -> ConnectRequest:
         reader.int32("timeOut"),
         reader.int64("sessionId"),
         reader.buffer("passwd") or b"",
-        reader.boolean("readOnly") if reader.left else None,
+        reader.boolean("readOnly") if reader.remaining else None,
     )
 
 

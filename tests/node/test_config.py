@@ -70,7 +70,7 @@ def test_dynamic_config_file_holds_the_servers(tmp_path: Path) -> None:
     assert config.voters == {1, 2, 3}
     assert config.groups == ((1, frozenset({1, 2, 3})),)
     (tmp_path / "zoo.cfg.dynamic.next").write_text(THREE)
-    with pytest.raises(ConfigError, match=r"dynamic\.next: a reconfiguration was begun"):
+    with pytest.raises(ConfigError, match=r"dynamic\.next: a reconfiguration was started"):
         load(str(path))
 
 

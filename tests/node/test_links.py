@@ -355,7 +355,7 @@ def test_unknown_peers_are_throttled_and_members_are_not() -> None:
     async def main() -> None:
         async with world() as w:
             ack = QuorumPacket(ACKEPOCH, 0, bytes(4))
-            w.links.rest(3600.0)
+            w.links.throttle_unknown_peers(3600.0)
             _, unknown_peer = await w.connect(QUORUM)
             unknown_peer.write(encode(learner(77)) + encode(ack))
             await w.until(lambda: len(w.delivered) == 2)
@@ -363,7 +363,7 @@ def test_unknown_peers_are_throttled_and_members_are_not() -> None:
             member.write(encode(learner(1)) + encode(ack))
             await w.until(lambda: len(w.delivered) == 5)
             assert w.delivered[2:] == [Accepted(4, QUORUM), Received(4, learner(1)), Received(4, ack)]
-            w.links.rest(0.0)
+            w.links.throttle_unknown_peers(0.0)
             w.links.scheduler.ready(w.links.conns[2])
             await w.until(lambda: len(w.delivered) == 6)
             assert w.delivered[5] == Received(2, ack)
