@@ -43,7 +43,7 @@ check: $(TOOLS) ## Style, types and the rules for imports
 compiled: $(TOOLS) ## Compile the simulator's inner loop to C
 	@tools/require cc:gcc /usr/include/stdio.h:libc6-dev
 	@$(VENV)/bin/python -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")' 2>/dev/null || tools/require -f python3-dev
-	@$(VENV)/bin/python -m onethrone.harness.simulator.compiled
+	$(VENV)/bin/onethrone compile
 
 help: ## List these targets
 	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' Makefile

@@ -15,7 +15,10 @@ CHILD = """
 import os, sys, time
 os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
 start = time.process_time()
-from onethrone.checker.verdict import check
+if os.path.isdir("onethrone/checker"):
+    from onethrone.checker.verdict import check
+else:  # version 0.2
+    from checker.verdict import check
 check(sys.argv[1])
 print(time.process_time() - start)
 """

@@ -22,6 +22,7 @@ from onethrone.harness.campaign.template import TEMPLATE
 from onethrone.harness.campaign.totals import quantity, read_totals
 from onethrone.harness.campaign.verdict import CampaignVerdict, decide
 from onethrone.harness.campaign.webhook import url_of
+from onethrone.harness.cli.compile import suggest_compiling
 from onethrone.harness.cli.options import MAX_DOWN, NEVER, OWN_HOSTS, RESULTS, TRUST, Duration
 from onethrone.harness.plan import trust
 
@@ -147,6 +148,8 @@ def _carry_out(
     made = folders.reopen(folder)
     session = Controller(folder, plan, length_s, say)
     say(f"this campaign is kept in {folder}, and its report in {folder / 'report.html'}")
+    if length_s and plan.simulator.processes and not quiet:
+        suggest_compiling()
     if resumed and length_s and plan.hosts.ensembles:  # the session has the lock: no other controller uses these hosts
         _check_again(plan, say)
     with made.in_progress():

@@ -19,6 +19,7 @@ import msgspec
 from onethrone.checker.catalog import CODES
 from onethrone.checker.plural import plural
 from onethrone.harness import HarnessError, UsageError
+from onethrone.harness.cli.compile import LONG_RUNS, LONG_S, suggest_compiling
 from onethrone.harness.cli.options import RESULTS, Duration, RunPath, dask_workers
 from onethrone.harness.common import exit_codes
 from onethrone.harness.common.bug_names import check_bug
@@ -27,7 +28,14 @@ from onethrone.harness.results import folder as folders
 from onethrone.harness.results.best_effort import report_in
 from onethrone.harness.results.explanation import Explanation
 from onethrone.harness.simulator.branching import RunRecipe
-from onethrone.harness.simulator.bug_search import SIZES, CatalogueResult, find_all_bugs, find_bug, with_bug
+from onethrone.harness.simulator.bug_search import (
+    SIZES,
+    CatalogueResult,
+    find_all_bugs,
+    find_bug,
+    find_bug_in_worker,
+    with_bug,
+)
 from onethrone.harness.simulator.clock import SECOND
 from onethrone.harness.simulator.guided.search import RUNS
 from onethrone.harness.simulator.parameters import Branch, draw_parameters
@@ -211,7 +219,9 @@ def _sweep_spec(options: _Options, source: SourceRun, seed: int | None) -> Sweep
 
 def _find_all_bugs(spec: SweepSpec, sizes: Sequence[int], options: _Options, progress: SeedsProgress) -> int:
     seeds = range(SEED_MAX) if options.seeds is None else _parse_seeds(options.seeds)
-    result = find_all_bugs(spec, seeds, options.workers, progress.say, sizes, options.guided)
+    if not progress.quiet:
+        suggest_compiling()
+    result = find_all_bugs(spec, seeds, options.workers, progress.log, sizes, options.guided)
     click.echo(json.dumps(result.to_json()) if options.as_json else result.summary)
     return exit_codes.of(result.valid)
 
@@ -221,7 +231,9 @@ def _find_one_bug(saver: _RunSaver, sizes: Sequence[int], progress: SeedsProgres
     saver.check_place()
     if saver.spec.guided:
         progress.log(f"looking for {saver.spec.bug} by guided search; this may take a few minutes")
-    search = find_bug(saver.spec, range(SEED_MAX), sizes)
+        if not progress.quiet:
+            suggest_compiling()
+    search = (find_bug_in_worker if saver.spec.guided else find_bug)(saver.spec, range(SEED_MAX), sizes)
     if search.recipe is None:
         text = (
             f"{search.bug} broke no {search.promise} in {plural(search.runs, 'run')}, {search.took_s:.1f} s of a core"
@@ -387,6 +399,8 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     saver.check_place()
     if scheduler:
         workers = dask_workers(scheduler, progress.quiet)
+    if not progress.quiet and _is_long(saver.spec, numbers, until_s):
+        suggest_compiling(scheduler)
     sweep = Sweep(saver.spec, numbers, jobs=workers, until_s=until_s, scheduler=scheduler, watch=progress.told)
     if saver.spec.guided:
         progress.log(f"each seed is a guided search of up to {plural(RUNS, 'run')}")
@@ -399,6 +413,11 @@ def _run_sweep(saver: _RunSaver, source: SourceRun, options: _Options, progress:
     result = _sweep_json(saver, source, tally, saved, workers)
     click.echo(json.dumps(result) if options.as_json else _format_sweep(result))
     return exit_codes.of(tally.valid)
+
+
+def _is_long(spec: SweepSpec, seeds: Iterable[int], until_s: float) -> bool:
+    is_few = not spec.guided and isinstance(seeds, range) and not seeds[LONG_RUNS - 1 :]
+    return until_s >= LONG_S and not is_few
 
 
 def _save_failing(saver: _RunSaver, tally: SweepTally) -> dict[int, Path]:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Executor
 from typing import Any, NamedTuple
 
 from onethrone.checker.plural import plural
@@ -135,13 +137,26 @@ def find_all_bugs(
     guided: bool | None = None,
 ) -> CatalogueResult:
     """Search for every planted bug, on `jobs` processes. `guided` is as for `with_bug`."""
-    pool = make_pool(jobs)
-    try:
-        futures = [pool.executor.submit(find_bug, with_bug(spec, name, guided), seeds, sizes) for name in bugs.names()]
+    with _workers(jobs) as executor:
+        futures = [executor.submit(find_bug, with_bug(spec, name, guided), seeds, sizes) for name in bugs.names()]
         for future in signals.completed(futures):
             result = future.result()
             log(f"{result.bug}: " + (result.description if result.seed is not None else "not found"))
         return CatalogueResult(tuple(future.result() for future in futures))
+
+
+def find_bug_in_worker(spec: SweepSpec, seeds: Iterable[int], sizes: Sequence[int]) -> BugSearch:
+    """`find_bug` in a worker process, which can use the compiled modules."""
+    with _workers(1) as executor:
+        [future] = signals.completed([executor.submit(find_bug, spec, seeds, sizes)])
+        return future.result()
+
+
+@contextlib.contextmanager
+def _workers(jobs: int) -> Iterator[Executor]:
+    pool = make_pool(jobs)
+    try:
+        yield pool.executor
     except KeyboardInterrupt:
         pool.abandon()  # a worker may be at its bug for a minute
         raise

@@ -3,7 +3,7 @@
     python -m tests.checker --seeds 1000000 --processes 2 --keep build/referee
 
 prints how often each promise came out valid, invalid and unknown, and each disagreement with its seed and a minimal
-file.  The exit code is 1 if there is any.  The checkers are the compiled ones, if `make compiled` has made them.
+file.  The exit code is 1 if there is any.  The checkers are the compiled ones, if `onethrone compile` has made them.
 
 The folder also has the counts so far: the same command with `--resume` goes on where the last one was stopped.
 """

@@ -324,7 +324,7 @@ def test_what_a_peer_sends_before_the_core_has_started_waits_for_the_start(tmp_p
         async with asyncio.timeout(DEADLINE_S):
             while not any(isinstance(event, Received) for event in delivered):
                 await asyncio.sleep(0.01)
-        agent.begin()
+        agent.start_core()
         agent.stop(0, "the test is over")
         writer.close()
         agent.links.close()

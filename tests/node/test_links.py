@@ -337,7 +337,7 @@ def test_learners_outside_the_configuration_wait_until_this_server_serves_and_th
             w.links.serving = lambda: serving
             _, unknown_peer = await w.connect(QUORUM)
             unknown_peer.write(encode(learner(77)))
-            await w.until(lambda: any(link.waits for link in w.links.all))
+            await w.until(lambda: any(link.is_blocked for link in w.links.all))
             _, member = await w.connect(QUORUM)
             member.write(encode(learner(1)))
             await w.until(lambda: len(w.delivered) == 2)

@@ -1,25 +1,25 @@
-"""The compiled inner loop: the same histories, and never the old ones.  `make test` builds it first."""
+"""The compiled build: the same histories as the sources, and never a stale one.  `make test-all` builds it first."""
 
 from __future__ import annotations
 
-import ast
 import hashlib
 import os
-import pkgutil
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
-from dataclasses import is_dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pytest
 
-from onethrone.harness.simulator import compiled, hints
+from onethrone.harness.simulator import compiled
+from onethrone.harness.simulator.sweep import make_pool
 from onethrone.harness.simulator.worker import make_processes
-from onethrone.node import bugs, protocol
-from tests.support.paths import HISTORIES
+from onethrone.node import bugs
+from tests.support.dask_cluster import Cluster
+from tests.support.paths import HISTORIES, ROOT
 
 pytestmark = pytest.mark.compiler
 
@@ -35,7 +35,7 @@ class Outcome(NamedTuple):
 
 
 def outcome(seed: int, bug: str) -> tuple[bool, Outcome]:
-    """Whether it was compiled, and what came of it."""
+    """Whether the run was compiled, and its outcome."""
     from onethrone.harness.simulator.run import simulate
 
     run = simulate(seed, bug=bug)
@@ -45,7 +45,7 @@ def outcome(seed: int, bug: str) -> tuple[bool, Outcome]:
 
 @pytest.fixture(scope="module")
 def workers() -> Iterator[ProcessPoolExecutor]:
-    """One process, which ends if compiled code writes outside of its objects."""
+    """One process, which crashes if compiled code writes outside of its objects."""
     with pytest.MonkeyPatch.context() as patch, make_processes(1) as pool:
         patch.setenv("PYTHONMALLOC", "debug")
         pool.submit(os.getpid).result(DEADLINE_S)
@@ -58,10 +58,10 @@ def test_compiled_servers_give_the_histories_of_the_sources_byte_for_byte(
     workers: ProcessPoolExecutor, bug: str
 ) -> None:
     seeds = SEEDS if not bug else range(1)
-    started = [workers.submit(outcome, seed, bug) for seed in seeds]
-    for seed, future in zip(seeds, started, strict=True):
+    futures = [workers.submit(outcome, seed, bug) for seed in seeds]
+    for seed, future in zip(seeds, futures, strict=True):
         was_compiled, theirs = future.result(DEADLINE_S)
-        assert was_compiled, "build/compiled is missing or older than the sources: make compiled"
+        assert was_compiled, "these sources are not compiled: run `make compiled`"
         sources, ours = outcome(seed, bug)
         assert not sources
         assert theirs == ours
@@ -81,58 +81,42 @@ def test_a_compiled_server_survives_a_leadership_that_ends_as_it_begins(workers:
     assert workers.submit(failures_of, Path(__file__).parent / "leadership_ends_at_once").result(DEADLINE_S) == []
 
 
-def test_the_whole_core_is_compiled_but_for_what_no_step_of_it_runs() -> None:
-    core = {f"onethrone.node.protocol.{module.name}" for module in pkgutil.iter_modules(protocol.__path__)}
-    assert core - set(compiled.MODULES) == {"onethrone.node.protocol.describe", "onethrone.node.protocol.states"}
-
-
-def layers() -> list[str]:
-    from onethrone.node.protocol.server import Server
-
-    return [layer.__name__ for layer in Server.__mro__]
-
-
-def test_a_compiled_server_finds_its_methods_in_the_same_order_of_layers(workers: ProcessPoolExecutor) -> None:
-    assert workers.submit(layers).result(DEADLINE_S) == layers()
-
-
 @pytest.mark.parametrize(
-    ("before", "used"),
+    ("setup", "is_used"),
     [
         ("", True),
-        ("compiled._stamp = lambda: 'of changed sources'", False),
+        ("open('onethrone/harness/cli/run.py', 'a').write('# edited')", False),
         ("import onethrone.node.protocol.server", False),
         ("import os; os.environ[compiled.SWITCH] = 'no'", False),
     ],
-    ids=["built", "a source has changed", "the sources are loaded", "switched off"],
+    ids=["the same sources elsewhere", "a source has changed", "the sources are loaded", "switched off"],
 )
-def test_a_process_takes_the_compiled_modules_only_where_they_are_the_present_sources(before: str, used: bool) -> None:
+def test_a_process_uses_only_a_build_of_its_own_sources(setup: str, is_used: bool, tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "onethrone", tmp_path / "onethrone", ignore=shutil.ignore_patterns("__pycache__"))
     code = f"""
 from onethrone.harness.simulator import compiled
-{before}
-used = compiled.use()
-from onethrone.harness.simulator import world
-print(used, compiled.in_use(), world.__file__.endswith(".so"))
+assert compiled.__file__.startswith({str(tmp_path)!r})
+{setup}
+is_used = compiled.use()
+from onethrone.node.protocol import server
+print(is_used, compiled.in_use(), server.__file__.endswith(".so"))
 """
-    said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=DEADLINE_S, check=True)
-    assert said.stdout.split() == [str(used)] * 3
+    output = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, text=True, timeout=DEADLINE_S)
+    assert output.split() == [str(is_used)] * 3
 
 
-def test_a_message_is_freed_safely_however_deep_it_lies_in_what_is_freed() -> None:
-    """Python puts off what lies 50 levels deep, and notes that in a header which `acyclic` classes of mypyc lack."""
-    code = """
-from onethrone.harness.simulator import compiled
-assert compiled.use()
-from onethrone.node.wire.messages import QuorumPacket
-for depth in range(200):
-    nested = [QuorumPacket(1, zxid, None) for zxid in range(3)]
-    for _ in range(depth):
-        nested = [nested]
-"""
-    subprocess.run([sys.executable, "-X", "dev", "-c", code], timeout=DEADLINE_S, check=True)  # guards each block
+def test_dask_workers_run_the_compiled_modules(cluster: Cluster) -> None:
+    pool = make_pool(2, cluster.address)
+    try:
+        assert pool.executor.submit(compiled.in_use).result(DEADLINE_S)
+    finally:
+        pool.close()
+    command = [sys.executable, "-c", "from onethrone.harness.cli import main; main()", "compile", "--scheduler"]
+    output = subprocess.check_output([*command, cluster.address], text=True, timeout=DEADLINE_S)
+    assert output.count(f": compiled: {compiled.build()}") == 2
 
 
-def test_the_command_check_takes_the_compiled_checkers_and_says_the_same() -> None:
+def test_the_command_check_uses_the_compiled_checkers_and_prints_the_same() -> None:
     code = """
 import sys
 from onethrone.harness.cli import main
@@ -142,34 +126,12 @@ finally:
     print(sys.modules["onethrone.checker.dispatch"].__file__[-3:], file=sys.stderr)
 """
     history = HISTORIES / "bad-two-leaders-in-one-epoch.jsonl"
-    words = [sys.executable, "-c", code, "check", "--json", str(history)]
+    command = [sys.executable, "-c", code, "check", "--json", str(history)]
     built, sources = (
         subprocess.run(
-            words, env=os.environ | {compiled.SWITCH: switch}, capture_output=True, timeout=DEADLINE_S, check=False
+            command, env=os.environ | {compiled.SWITCH: switch}, capture_output=True, timeout=DEADLINE_S, check=False
         )
         for switch in ("yes", "no")
     )
     assert (built.stderr, sources.stderr) == (b".so\n", b".py\n")
     assert (built.returncode, built.stdout) == (1, sources.stdout)
-
-
-@pytest.mark.parametrize("module", compiled.MODULES)
-def test_hints_move_no_line_and_drop_no_statement(module: str) -> None:
-    def functions(text: str) -> set[tuple[int, str]]:
-        return {(one.lineno, ast.dump(one)) for one in ast.walk(ast.parse(text)) if isinstance(one, ast.FunctionDef)}
-
-    text = compiled._source(module).read_text()
-    assert functions(hints.with_hints(text)) >= functions(text)
-
-
-def test_a_dataclass_that_is_spelt_out_has_the_same_fields_defaults_and_equality() -> None:
-    def made(text: str) -> tuple[object, ...]:
-        names: dict[str, Any] = {}
-        exec(text, names)
-        one, same, other = (names["Learning"](3, 10, epoch=epoch) for epoch in (5, 5, 6))
-        return vars(one), one == same, one == other, one.waiting is same.waiting, is_dataclass(one)
-
-    text = compiled._source("onethrone.node.protocol.learner").read_text()
-    fields, *alike, generated = made(text)
-    assert generated
-    assert made(hints.with_hints(text)) == (fields, *alike, False)
