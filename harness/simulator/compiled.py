@@ -53,7 +53,6 @@ INCLUDED = (
     "checker/fault_state.py",
     "checker/majority.py",
     "checker/history/ordering.py",
-    "checker/servers.py",
     "checker/tcp_backoff.py",
     "checker/intervals.py",
     "checker/time_account.py",
