@@ -30,10 +30,12 @@ import sys
 import sysconfig
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from importlib.abc import MetaPathFinder
 from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec, PathFinder
 from importlib.util import find_spec
 from pathlib import Path, PurePosixPath
+from typing import Any
 
 import platformdirs
 
@@ -286,14 +288,30 @@ def _run_mypyc(files: list[str]) -> None:
     """Compile the files into `lib`, below the working directory.  mypyc needs a process of its own."""
     from mypyc.build import mypycify
     from setuptools import setup  # type: ignore[import-untyped]
+    from setuptools.command.build_ext import build_ext  # type: ignore[import-untyped]
+
+    cores = os.cpu_count() or 1
+
+    class ParallelBuild(build_ext):  # type: ignore[misc]
+        """setuptools builds extensions in parallel, but not the files of one, and nearly all our code is in one."""
+
+        def build_extension(self, extension: Any) -> None:
+            options = {"include_dirs": extension.include_dirs, "extra_postargs": extension.extra_compile_args}
+            with ThreadPoolExecutor(cores) as threads:
+                objects = threads.map(lambda file: self.compiler.compile([file], **options), extension.sources[1:])
+                extension.extra_objects = [path for paths in objects for path in paths]
+            extension.sources = extension.sources[:1]
+            super().build_extension(extension)
 
     # Neither the user's configuration of mypy nor stubs that are not installed may fail the build.
     options = ["--config-file=", "--follow-imports=silent", "--ignore-missing-imports", "--cache-dir=/dev/null"]
-    extensions = mypycify([*options, *files], opt_level="2", debug_level="0", group_name=_GROUP)
+    extensions = mypycify([*options, *files], opt_level="2", debug_level="0", multi_file=True, group_name=_GROUP)
     for extension in extensions:  # calls within the library then bypass the dynamic linker
         extension.extra_compile_args = [*extension.extra_compile_args, "-fvisibility=hidden"]
-    arguments = ["--quiet", "build_ext", "--build-lib=lib", f"--parallel={os.cpu_count() or 1}"]
-    setup(name=_GROUP, packages=[], ext_modules=extensions, script_args=arguments)
+    arguments = ["--quiet", "build_ext", "--build-lib=lib", f"--parallel={cores}"]
+    setup(
+        name=_GROUP, packages=[], ext_modules=extensions, cmdclass={"build_ext": ParallelBuild}, script_args=arguments
+    )
 
 
 # ---- garbage collection ----------------------------------------------------------------------------------------------
