@@ -1,7 +1,7 @@
-"""The controller, and what can go wrong outside a verdict: bad input, or a harness that could not do its work.
+"""The controller, and its errors: bad input, or a harness that could not do its job.
 
-An error says what is wrong, where, and what to do about it, so that nobody needs a traceback to go on. A violated
-promise is never an error: it is a verdict, with exit code 1.
+An error says what is wrong, where, and what to do about it, so that nobody needs a traceback.  A violated promise is
+never an error: it is a verdict, with exit code 1.  Plug-ins import the errors as `onethrone.errors`.
 """
 
 from __future__ import annotations
@@ -9,40 +9,51 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+LINE_MAX = 1000
+"""Maximum number of characters in a line of an error."""
+HEAD = 400
+"""Number of characters that remain at each end of a longer line."""
+
 
 def _printable(text: str) -> str:
-    """A path may hold bytes that are no UTF-8, which Python keeps as surrogates, and no terminal takes; and what an
-    error quotes from a file or an option may be megabytes."""
+    """Replace surrogates, which come from paths that are not UTF-8, and shorten lines, which may quote megabytes."""
     lines = re.sub("[\ud800-\udfff]", "\ufffd", text).split("\n")
     return "\n".join(line if len(line) <= LINE_MAX else f"{line[:HEAD]} ... {line[-HEAD:]}" for line in lines)
 
 
-LINE_MAX, HEAD = 1000, 400
-"""Maximum number of characters in a line of an error, and how many are left at either end of a longer one."""
-
-
 def describe_unexpected(error: BaseException) -> str:
-    """Words for an error that nobody foresaw.  One that has none of its own says where it was raised."""
+    """Describe an unexpected exception in one line.
+
+    Args:
+        error: Any exception.
+
+    Returns:
+        Its type and message.  If it has no message, the function that raised it.
+    """
     if str(error):
         return f"{type(error).__name__}: {error}"
-    what = "a deadline passed" if isinstance(error, TimeoutError) else "it gives no reason"
-    at = error.__traceback__
-    while at is not None and at.tb_next is not None:
-        at = at.tb_next
-    return f"{type(error).__name__}: {what}" + (f" (in {at.tb_frame.f_code.co_qualname})" if at else "")
+    message = "a deadline passed" if isinstance(error, TimeoutError) else "it gives no reason"
+    traceback = error.__traceback__
+    while traceback is not None and traceback.tb_next is not None:
+        traceback = traceback.tb_next
+    function = f" (in {traceback.tb_frame.f_code.co_qualname})" if traceback else ""
+    return f"{type(error).__name__}: {message}{function}"
 
 
 class UsageError(Exception):
-    """Bad input: a file, a field, an option, or a machine that lacks something.  The command exits with 254.
+    """Bad input: a file, a key, an option, or a machine that lacks something.  The command exits with 254.
 
-    `what` says what is wrong, `where` names the file, line or field, `remedy` says what to do.
+    Args:
+        message: What is wrong, one problem a line.
+        where: The file, line, key or option that is wrong.
+        remedy: What the user should do about it.
     """
 
-    def __init__(self, what: str, *, where: str = "", remedy: str = "") -> None:
-        self.message = _printable(what)
+    def __init__(self, message: str, *, where: str = "", remedy: str = "") -> None:
+        self.message = _printable(message)
         self.where = _printable(where)
         self.remedy = _printable(remedy)
-        super().__init__(what)
+        super().__init__(message)
 
     def __str__(self) -> str:
         message = f"{self.where}: {self.message}" if self.where else self.message
@@ -50,7 +61,12 @@ class UsageError(Exception):
 
 
 class UnusableHosts(UsageError):
-    """Hosts on which no run can take place.  Each of the `problems` is a sentence that names its host."""
+    """The hosts cannot be used for a run.
+
+    Args:
+        problems: One sentence for each problem, naming its host.
+        remedy: What the user should do about them.
+    """
 
     def __init__(self, problems: Sequence[str], *, remedy: str = "") -> None:
         self.problems = problems
@@ -58,24 +74,38 @@ class UnusableHosts(UsageError):
 
 
 class HarnessError(Exception):
-    """The harness itself failed; this is no verdict on the system under test.  The command exits with 255."""
+    """The harness itself failed, which says nothing about the system under test.  The command exits with 255.
 
-    def __init__(self, what: str, *, remedy: str = "") -> None:
-        self.message = _printable(what)
+    Args:
+        message: What failed.
+        remedy: What the user should do about it.
+    """
+
+    def __init__(self, message: str, *, remedy: str = "") -> None:
+        self.message = _printable(message)
         self.remedy = _printable(remedy)
-        super().__init__(what)
+        super().__init__(message)
 
     def __str__(self) -> str:
         return f"{self.message}\n  {self.remedy}" if self.remedy else self.message
 
 
 class HostError(HarnessError):
-    """One host did not do what it was asked to: `host`, the `command` if there was one, its `status` and `output`."""
+    """A request to one host failed.
+
+    Args:
+        host: The name of the host.
+        message: What failed.
+        remedy: What the user should do about it.
+        command: The shell command that failed, if there was one.
+        status: Its exit status.
+        output: What it printed.
+    """
 
     def __init__(
         self,
         host: str,
-        what: str,
+        message: str,
         *,
         remedy: str = "",
         command: str = "",
@@ -86,7 +116,7 @@ class HostError(HarnessError):
         self.command = _printable(command)
         self.status = status
         self.output = _printable(output)
-        super().__init__(what, remedy=remedy)
+        super().__init__(message, remedy=remedy)
 
     def __str__(self) -> str:
         lines = [f"{self.host}: {self.message}"]
@@ -102,12 +132,12 @@ class HostError(HarnessError):
 
 
 class ConnectionLost(HostError):
-    """There is no connection to the host, or it broke: whether the last command ran is unknown."""
+    """The connection to the host failed or broke.  The last command may or may not have run."""
 
 
 class DeadlinePassed(HostError):
-    """The host did not answer in time: whether the command ran, or still runs, is unknown."""
+    """The host did not respond in time.  The command may have run, and may still be running."""
 
 
 class ConnectionRefused(HostError):
-    """The host was reached, and nothing listens at the address that was asked for."""
+    """The host was reached, but nothing listens at the requested address."""

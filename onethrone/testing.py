@@ -1,14 +1,16 @@
-"""What an emitted test needs: `shrink` writes tests that import this module and nothing else of Onethrone.
+"""Run a failing case as a regression test.  The tests that `onethrone shrink` writes import only this module.
 
+Example:
+    ```python
     from onethrone.testing import failing_case
 
     CASE = failing_case('{"promise": "evidence", "seed": 3, ...}')
 
-    def test_evidence_is_kept() -> None:
-        run = CASE.run(bug="half-quorum")            # "" is the correct server
-        assert "evidence" not in run.broken, run.summary
 
-Modules of `harness` may move from one version to the next.  This one stays, and so does what it defines.
+    def test_evidence_holds() -> None:
+        run = CASE.run(bug="half-quorum")  # "" is the correct server
+        assert "evidence" not in run.broken, run.summary
+    ```
 """
 
 from __future__ import annotations
@@ -18,32 +20,67 @@ from dataclasses import dataclass
 
 from onethrone.harness.shrink.case_file import SavedCase, parse
 
+__all__ = ["CaseRun", "FailingCase", "failing_case"]
+
 
 @dataclass(frozen=True)
 class CaseRun:
-    """How a case ended: the names of the promises that were broken, and the verdict in words."""
+    """The result of running a case.
+
+    Attributes:
+        broken: The names of the promises that were violated, such as `unique-leader`.
+        summary: The verdict as text, for the message of an assertion.
+    """
 
     broken: Sequence[str]
     summary: str
 
 
 class FailingCase:
-    """A simulated run that broke a promise: seed, ensemble, world and schedule.  The same run each time."""
+    """A simulated run that violated a promise.  Get one from `failing_case`.
+
+    It fixes the seed, the ensemble, the simulation parameters and the schedule, so every run of it is identical.
+    """
 
     def __init__(self, case: SavedCase) -> None:
+        """Wrap a parsed case.
+
+        Args:
+            case: The case, in an internal format.
+        """
         self._case = case
 
     @property
     def promise(self) -> str:
-        """The promise that the case was kept for."""
+        """The name of the promise that the case violated when it was saved."""
         return self._case.promise
 
     def run(self, bug: str = "") -> CaseRun:
-        """Run it again with this planted bug; "" is the correct server.  KeyError: no bug has that name."""
+        """Run the case in the simulator.  It needs no hosts and no network.
+
+        Args:
+            bug: The name of a planted bug (`onethrone list bugs`), or "" for the correct server.
+
+        Returns:
+            The violated promises, and the verdict.
+
+        Raises:
+            KeyError: No bug has that name.
+        """
         run = self._case.run(bug=bug)
         return CaseRun(run.broken, run.verdict.summary)
 
 
 def failing_case(text: str) -> FailingCase:
-    """Read a case from the JSON that `shrink` wrote.  Raises harness.UsageError, with the field that is wrong."""
+    """Load a case that `onethrone shrink` saved.
+
+    Args:
+        text: The case as JSON.
+
+    Returns:
+        The case, ready to run.
+
+    Raises:
+        UsageError: The text is not a valid case.  The message names the field that is wrong.
+    """
     return FailingCase(parse(text))

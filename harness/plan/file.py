@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from onethrone.harness.plan import checks, document, trust
 from onethrone.harness.plan.schema import Plan
 from onethrone.harness.plan.trust import NO_TRUST, Trust, UnsafeValue
 from onethrone.harness.systems import registry
+from onethrone.harness.systems.toml_system import schema as toml_system
 
 _VOTERS = ("observers", "groups", "weights")
 
@@ -75,7 +75,7 @@ def save(plan: Plan, path: Path) -> None:
     if plan.system.endswith(registry.FILE):
         copy = path.parent / Path(plan.system).name
         if not (copy.exists() and copy.samefile(plan.system)):
-            shutil.copy(plan.system, copy)
+            toml_system.copy(Path(plan.system), copy)
         plan = plan.replace(system=copy.name, system_settings=registry.load(plan.system).Settings())
     trust.write(path, plan.to_toml())
 

@@ -301,7 +301,8 @@ def _commands(description: Path) -> list[str]:
         document = toml.read(description, noun="system")
     except UsageError as error:
         return [error.message]
-    shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in ("says", "claims")}
+    harmless = ("patterns", "claims", "says")  # `says` is what 0.2 called the patterns
+    shown = {"user": "nobody"} | {key: value for key, value in document.items() if key not in harmless}
     return [f"{key} = {value}" for key, value in _strings(shown)]
 
 

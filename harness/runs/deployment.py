@@ -47,7 +47,7 @@ from onethrone.harness.systems.base import (
     System,
     events_of,
 )
-from onethrone.harness.systems.unreadable_log import sample_line
+from onethrone.harness.systems.log_parsing import sample_line
 from onethrone.nemesis.faults import Request, When
 from onethrone.nemesis.kinds.base import POWER_COMMAND
 

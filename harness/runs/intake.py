@@ -41,6 +41,7 @@ from onethrone.harness.systems.base import (
     SupportsStoredState,
     System,
     UnreadableLine,
+    reject_old_methods,
 )
 
 LOG = logging.getLogger(__name__)
@@ -81,6 +82,8 @@ class Intake:
         self._injectors = injectors
         self._monitor = monitor
         self.parsers = {host: system.log_parser(host) for host in injectors}
+        for parser in self.parsers.values():
+            reject_old_methods(type(parser), parser=True)
         self.sids = {host: run.ensemble[host].sid for host in injectors}
         self.sid_by_identity = {system.identity(host): sid for host, sid in self.sids.items()}
         self.skewed: set[str] = set()

@@ -69,7 +69,7 @@ from onethrone.harness.runs.deployment import Deployment
 from onethrone.harness.runs.nemesis_driver import NemesisDriver
 from onethrone.harness.systems.attached import AttachedSystem
 from onethrone.harness.systems.base import Ensemble, Node, System, events_of
-from onethrone.harness.systems.unreadable_log import UnreadableLog
+from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.watch import screen
 from onethrone.harness.workloads.registers import Workload
 from onethrone.nemesis import storm

@@ -16,7 +16,14 @@ from onethrone.harness import UsageError
 from onethrone.harness.plan import generator
 from onethrone.harness.plan.schema import Plan, ensemble_of, host_names, time_limit_s
 from onethrone.harness.results.run_op import run_value
-from onethrone.harness.systems.base import Ensemble, SupportsDataDir, SupportsStepDown, System, events_of
+from onethrone.harness.systems.base import (
+    Ensemble,
+    SupportsDataDir,
+    SupportsStepDown,
+    System,
+    events_of,
+    reject_old_methods,
+)
 from onethrone.nemesis import schedule as schedules
 from onethrone.nemesis import storm
 from onethrone.nemesis.faults import KINDS, conflicts
@@ -77,6 +84,7 @@ def usable_capabilities(of_hosts: Capabilities, system: System) -> dict[str, dic
     own.
     """
     lifecycle, system_name = system.lifecycle(), system.profile().name
+    reject_old_methods(type(lifecycle))
     capabilities = {}
     for name, of_host in of_hosts.items():
         unsupported = system.unsupported_faults(name)

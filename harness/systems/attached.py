@@ -1,11 +1,15 @@
-"""A system whose servers somebody else runs: read as ever, hit by faults, and never written to.
+"""Attaching to servers that somebody else runs.  We parse their logs and inject faults, but never write to them.
+
+The model.  A plan's `[attach]` table says how to find the server on each host.  The harness finds it as a
+`RunningServer`.  A system that `SupportsAttach` reads the rest (members, addresses, timeouts) from the servers' own
+configuration.  `AttachedSystem` then wraps that system for the run.
 
 The rules:
 
-1.  A command follows its log, and the system's own reader reads what that prints.  Times in it are not used, since
-    nobody knows the time zone: lines are dated by when they appeared.
-2.  Clients do not write, so `durability` is not judged.  Nor is a promise that needs more than servers log by default.
-3.  What cannot be undone is refused: a server that nobody can start again is not killed.
+1.  A command follows each server's log, and the system's own parser reads its output.  The log's time zone is unknown,
+    so lines are dated by when they appeared.
+2.  Clients do not write, so `durability` is not judged.  Neither is a promise that needs more than the default log.
+3.  A fault that cannot be undone is refused: we do not kill a server that we cannot restart.
 """
 
 from __future__ import annotations
@@ -35,13 +39,13 @@ from onethrone.nemesis.faults import KINDS
 
 LOG = "server.log"
 LOG_MAX = 256 << 20
-"""Maximum number of bytes of its log that a run takes."""
+"""Maximum number of bytes that a run copies from a server's log."""
 JUDGED = ("unique-leader", "votes", "convergence", "stepping-down")
-"""Promises that show in what servers log by default."""
+"""Promises that can be judged from a server's default log."""
 
-_OF_NETWORK = ("nft", "dup", "tbf", "netem", "frames")
-_SENSELESS = {
-    "clock": "the server was not started with a clock that can be bent",
+_NETWORK_CAPABILITIES = ("nft", "dup", "tbf", "netem", "frames")
+_UNSUPPORTED = {
+    "clock": "the server was not started with a clock that can be skewed",
     "power-cut": "nobody knows how its host starts the server when it boots",
     "disk-full": "the server's data is on its host's own disk, which is never filled",
     "disk-slow": "the server's data is on its host's own disk, which is never made slow",
@@ -50,8 +54,94 @@ _SENSELESS = {
 }
 
 
+@dataclass(frozen=True)
+class RunningServer:
+    """A server process that was found on a host.
+
+    Attributes:
+        host: Its host.
+        label: How messages refer to it, such as "zookeeper.service".
+        pid: Its process id.
+        argv: Its command line.
+        listens: The TCP ports on which it or its descendants listen.
+        read: Returns the first megabyte of a file as the server sees it, relative to its working directory.  Raises
+            `HostError`.
+        query: Sends a text to one of its ports, and returns the response, or "" if there is none.
+        log: The command that follows its log from now on, and never exits.
+        backlog: Returns the most recent lines of its log.
+        attach: How the host's injector finds and restarts it.
+        irreversible: Why we could not undo a fault, under the key "start" (we cannot restart it) or "network".
+    """
+
+    host: str
+    label: str
+    pid: int
+    argv: tuple[str, ...]
+    listens: frozenset[int]
+    read: Callable[[str], bytes]
+    query: Callable[[int, str], str]
+    log: Sequence[str]
+    backlog: Callable[[], Sequence[str]]
+    attach: Mapping[str, Any]
+    irreversible: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class ConfiguredServers:
+    """An ensemble, as its servers' own configuration defines it.
+
+    Attributes:
+        settings: An instance of the system's `Settings`, from which its bounds follow.
+        sids: The server ids, by host.
+        addresses: The name or address at which peers reach each server, by host.  Empty if none is configured.
+        observers: The hosts whose servers do not vote.
+        groups: With hierarchical quorums, the hosts in each group of voters.
+        weights: With hierarchical quorums, the weights that are not 1, by host.
+        states: The current state of each server that answered a query, by host.
+    """
+
+    settings: Any
+    sids: Mapping[str, int]
+    addresses: Mapping[str, str]
+    observers: Sequence[str] = ()
+    groups: Sequence[Sequence[str]] = ()
+    weights: Mapping[str, int] = field(default_factory=dict)
+    states: Mapping[str, StateReport] = field(default_factory=dict)
+
+
+@runtime_checkable
+class SupportsAttach(Protocol):
+    """A `System` that can be tested on servers that are already running (docs/your-cluster.md)."""
+
+    @classmethod
+    def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
+        """Work out the ensemble from the servers' own configuration.  Never write to a host.
+
+        Args:
+            servers: The running servers, by host.
+
+        Returns:
+            The ensemble's members and settings.
+
+        Raises:
+            UsageError: The servers are not exactly one complete ensemble.
+        """
+
+
+@runtime_checkable
+class SupportsPolling(Protocol):
+    """A `System` whose attached servers must be polled, because their logs do not show their state or readiness."""
+
+    def poller(self) -> Lifecycle | None:
+        """Describe the program that runs beside each attached server and polls it.
+
+        Returns:
+            Its files and its command, or None if the log is enough.
+        """
+
+
 class AttachedSystem:
-    """See `harness.systems.base.System`, and `Life` there.  `system` is the one that the servers run."""
+    """Implements `System` and `Lifecycle` for running servers, by wrapping the plug-in of their system."""
 
     Settings: Any = None
 
@@ -60,23 +150,23 @@ class AttachedSystem:
         system: System,
         ensemble: Ensemble,
         servers: Mapping[str, RunningServer],
-        said: Mapping[str, StateReport],
+        states: Mapping[str, StateReport],
     ) -> None:
-        """`said`: what servers answered when they were asked just now."""
+        """`states`: the result of querying the servers just now."""
         self._system = system
-        self._said = said
+        self._states = states
         self._ensemble = ensemble
         self._servers = servers
-        self._beside = system.poller() if isinstance(system, SupportsPolling) else None
+        self._poller = system.poller() if isinstance(system, SupportsPolling) else None
 
     def profile(self) -> Profile:
-        """The ports are in use, as they should be."""
+        """It lists no ports, because they are not expected to be free."""
         profile = self._system.profile()
         claims = {claim.promise: claim for claim in profile.claims}
-        unseen = "a server that is attached does not report enough for it"
+        reason = "a server that is attached does not report enough for it"
         for promise in PROMISE_NAMES:
             if promise not in (*JUDGED, *MEASURED_ONLY):
-                claims[promise] = PromiseClaim(promise, "reported", why=unseen)
+                claims[promise] = PromiseClaim(promise, "reported", why=reason)
         return dataclasses.replace(profile, claims=tuple(claims.values()), ports=())
 
     def identity(self, host: str) -> str:
@@ -96,14 +186,14 @@ class AttachedSystem:
         return self._servers[host].backlog()
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        found = {**self._system.unsupported_faults(host), **_SENSELESS}
-        cannot = self._servers[host].irreversible
+        reasons = {**self._system.unsupported_faults(host), **_UNSUPPORTED}
+        irreversible = self._servers[host].irreversible
         for name, kind in KINDS.items():
-            if kind.effect == "down" and "start" in cannot:
-                found[name] = cannot["start"]
-            elif kind.needs in _OF_NETWORK and "network" in cannot:
-                found[name] = cannot["network"]
-        return found
+            if kind.effect == "down" and "start" in irreversible:
+                reasons[name] = irreversible["start"]
+            elif kind.needs in _NETWORK_CAPABILITIES and "network" in irreversible:
+                reasons[name] = irreversible["network"]
+        return reasons
 
     def events(self) -> Mapping[str, EventLines]:
         return events_of(self._system)
@@ -115,93 +205,26 @@ class AttachedSystem:
         return (LOG,)
 
     def files(self, host: str) -> dict[str, bytes]:
-        return {} if self._beside is None else self._beside.files(host)
+        return {} if self._poller is None else self._poller.files(host)
 
     def command(self, host: str) -> Command:
-        """What follows the server's log."""
+        """The command that follows the server's log."""
         directory = self._ensemble.nodes[host].directory
-        words = ("prlimit", f"--fsize={LOG_MAX}", "--", *self._servers[host].log)
-        return Command(words, directory, f"{directory}/{LOG}")
+        argv = ("prlimit", f"--fsize={LOG_MAX}", "--", *self._servers[host].log)
+        return Command(argv, directory, f"{directory}/{LOG}")
 
     def poller_command(self, host: str) -> Command | None:
-        """A program of ours that asks the server what it is, or whether it is ready."""
-        return None if self._beside is None else self._beside.command(host)
+        """The command that polls the server's state or readiness, if the system has one."""
+        return None if self._poller is None else self._poller.command(host)
 
-    def current_state(self, host: str, reader: LogParser) -> StateReport | None:
-        """What the server is now, from its answer or the end of its log; None: nobody knows, or it will be asked."""
-        if host in self._said:
-            return self._said[host]
-        said = None
-        for line in self._servers[host].backlog():
-            said = next((one for one in reversed([*reader.parse(line)]) if isinstance(one, StateReport)), said)
-        return None if said is None else dataclasses.replace(said, at=HostTime())
+    def current_state(self, host: str, parser: LogParser) -> StateReport | None:
+        """The server's state, from its response or from the end of its log.  None if it is not known yet."""
+        if host in self._states:
+            return self._states[host]
+        reports = [report for line in self._servers[host].backlog() for report in parser.parse(line)]
+        states = [report for report in reports if isinstance(report, StateReport)]
+        return dataclasses.replace(states[-1], at=HostTime()) if states else None
 
     def injector_spec(self, host: str) -> dict[str, Any]:
-        """What the host's injector has to know of the server."""
+        """What the host's injector needs to know about the server."""
         return {**self._servers[host].attach, "log": f"{self._ensemble.nodes[host].directory}/{LOG}"}
-
-
-# Servers that run already: what their hosts show of them, and what a system can tell from that.
-#
-# The model.  A plan with the table `[attach]` says how a server is found on its host.  `harness.runs.attach` finds it,
-# as a `RunningServer`.  A system that is `SupportsAttach` reads the rest (who takes part, at which addresses, with which
-# limits) from the servers' own configuration, and nothing of theirs is ever written.
-
-
-@dataclass(frozen=True)
-class RunningServer:
-    """A server's process, as its host shows it."""
-
-    host: str
-    label: str
-    """What people call it: "zookeeper.service"."""
-    pid: int
-    argv: tuple[str, ...]
-    listens: frozenset[int]
-    """The TCP ports at which the process, or one below it, listens."""
-    read: Callable[[str], bytes]
-    """The first megabyte of a file as the server sees it, relative to its working directory.  Raises HostError."""
-    query: Callable[[int, str], str]
-    """What the server answers to a text that is sent to one of its ports; empty where it says nothing."""
-    log: Sequence[str]
-    """The command that prints the server's log from now on, and does not end."""
-    backlog: Callable[[], Sequence[str]]
-    """The last lines of the log until now."""
-    attach: Mapping[str, Any]
-    """What the host's injector is told (`nemesis.injector.attached`)."""
-    irreversible: Mapping[str, str] = field(default_factory=dict)
-    """What cannot be done to it, and undone again: "start" or "network", with the reason."""
-
-
-@dataclass(frozen=True)
-class ConfiguredServers:
-    """An ensemble as its servers are configured."""
-
-    settings: Any
-    """Of the system, for the bounds: an instance of its `Settings`."""
-    sids: Mapping[str, int]
-    """By host."""
-    addresses: Mapping[str, str]
-    """By host, the name or address at which the other servers reach it; empty where none is configured."""
-    observers: Sequence[str] = ()
-    groups: Sequence[Sequence[str]] = ()
-    weights: Mapping[str, int] = field(default_factory=dict)
-    states: Mapping[str, StateReport] = field(default_factory=dict)
-    """What servers said of themselves when they were asked just now."""
-
-
-@runtime_checkable
-class SupportsAttach(Protocol):
-    """A system that understands the configuration of servers that somebody else started."""
-
-    @classmethod
-    def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-        """Raises UsageError where these servers are no ensemble, or not all of it."""
-
-
-@runtime_checkable
-class SupportsPolling(Protocol):
-    """A system whose servers are asked what they are, or whether they are ready, where their log does not say it."""
-
-    def poller(self) -> Lifecycle | None:
-        """The program of ours that asks a server, and runs beside it; None: the log says it."""

@@ -1,28 +1,29 @@
-"""The seam to a system under test: what the harness asks of an election system, and nothing of how it asks.
+"""The interface between the harness and a system under test.  Plug-ins import it as `onethrone.systems`.
 
-The model.  A *plug-in* is a class that is made for one ensemble: `System(settings, ensemble)`.  It does nothing itself.
-It answers questions:
+The model.  A *plug-in* is a class that the harness instantiates for one ensemble: `System(settings, ensemble)`.  It
+runs nothing itself.  It only describes the system:
 
-    profile()       what people and checkers need to know: its claims with their bounds, and what it can be
-    identity(host)  the id that the system itself uses for the server of a host
-    follow(host)    the file in which that server reports what it does, and how its lines are read
-    life()          the files of a server, the command that starts it, and what is fetched in the end
-    clients()       how values are written and read; None: durability is not judged, and the report says so
-    cannot(host)    the kinds of fault that make no sense here, each with the reason
+    profile()                  the promises that the system claims, their bounds, and the features that it supports
+    identity(host)             the id that the system itself uses for the server on a host
+    log_parser(host)           the file in which that server reports its state, and how to parse it
+    lifecycle()                a server's files, the command that starts it, and the logs to fetch after the run
+    clients()                  how to write and read values; with None, durability is not judged
+    unsupported_faults(host)   the kinds of fault that do not apply to this system, each with a reason
 
-Systems that speak one protocol can share an ensemble, which is a system itself: `harness.systems.mixed`.
+Everything else is optional.  To add a capability, implement one of the `Supports...` protocols, or `Versioned`.
+Systems that speak the same protocol can share an ensemble, which is a system itself: `harness.systems.mixed`.
 
 The rules:
 
-1.  Before there are hosts (a plan is checked, a schedule is drawn) a system is made for places without an address.
-    `profile`, `identity`, `clients` and `cannot` have to answer then, too.
-2.  What a server says is a *statement* (`ServerReport`).  It is about one instant, and holds what the server said at once.
-    A field that it did not say is None; it is never filled from another statement.
-3.  A bound is in seconds and comes from here.  It goes into the history's op `run`: the checkers know no formula.
-4.  A promise that a system does not claim is reported, and has no part in the verdict.
-5.  Nothing outside `harness/systems/` asks for a system by its name.
+1.  To check a plan or generate a schedule, the harness creates the system before any host exists.  Its nodes then have
+    no address.  `profile`, `identity`, `clients` and `unsupported_faults` must still work.
+2.  A `ServerReport` describes one instant.  A field that the server did not report is None.  It is never filled in
+    from another report.
+3.  Bounds are in seconds and come from the plug-in.  They go into the history's `run` op: checkers know no formula.
+4.  A promise that the system does not claim is measured and shown, but does not affect the verdict.
+5.  Nothing outside `harness/systems/` treats a system specially by its name.
 
-Example: `tests/toys/claimant.py` is a whole plug-in in one file.
+Example: `tests/toys/claimant.py` is a complete plug-in in one file.
 """
 
 from __future__ import annotations
@@ -30,20 +31,29 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Literal, Protocol, runtime_checkable
+from typing import Annotated, Any, Literal, Protocol, runtime_checkable
 
 import msgspec
 
+from onethrone.harness import UsageError
 from onethrone.harness.workloads.base import Clients, Connect
 
 Role = Literal["LOOKING", "FOLLOWING", "LEADING", "OBSERVING"]
+"""A server's role, under ZooKeeper's names.  `LOOKING` means that it has no leader, like a candidate in Raft."""
+
+Port = Annotated[int, msgspec.Meta(gt=0, le=65_535)]
+"""The type of a port number in `Settings`.  A plan with a value outside 1 to 65535 is rejected."""
 
 
 @dataclass(frozen=True)
 class Node:
-    """Where one server lives: its host, its sid, the address its peers know it by, and its directory on the host.
+    """Where one server runs.
 
-    The sid is an ordinal, from 1.  `address` and `directory` are empty before there are hosts.
+    Attributes:
+        host: The name of its host, such as `n1`.  A host runs one server, so this also names the server.
+        sid: Its server id in the history, counting from 1.
+        address: The address at which its peers reach it.  Empty before hosts exist.
+        directory: The absolute path of its working directory on the host.  Empty before hosts exist.
     """
 
     host: str
@@ -51,13 +61,27 @@ class Node:
     address: str = ""
     directory: str = ""
 
+    @property
+    def peer_address(self) -> str:
+        """The address as it is written before `:PORT`, with IPv6 in brackets.  The host's name before hosts exist."""
+        return f"[{self.address}]" if ":" in self.address else self.address or self.host
+
+    @property
+    def client_address(self) -> str:
+        """The loopback address for clients.  Servers that share a machine's ports each have their own."""
+        return self.address if self.address.startswith("127.") else "127.0.0.1"
+
 
 @dataclass(frozen=True)
 class Ensemble:
-    """The servers of one run: `places` by host, in the order of their sids.
+    """The servers of one run.
 
-    `groups` are the hosts of each group where quorums are hierarchical, `weights` those that are not 1.  `bug` is a
-    planted bug, for tests of the harness itself; empty is the correct server.
+    Attributes:
+        nodes: The servers by host, in the order of their sids.
+        observers: The hosts whose servers do not vote.
+        groups: With hierarchical quorums, the hosts in each group of voters.
+        weights: With hierarchical quorums, the weights that are not 1, by host.
+        bug: The name of a planted bug, which tests the harness itself.  Empty for the correct server.
     """
 
     nodes: Mapping[str, Node]
@@ -67,19 +91,31 @@ class Ensemble:
     bug: str = ""
 
     def sids(self, hosts: Iterable[str]) -> list[int]:
+        """Translate host names to server ids.
+
+        Args:
+            hosts: Hosts of this ensemble.
+
+        Returns:
+            Their sids, in the same order.
+
+        Raises:
+            KeyError: A host is not in the ensemble.
+        """
         return [self.nodes[host].sid for host in hosts]
 
 
-# ---- what a server says ----------------------------------------------------------------------------------------------
+# ---- what a server reports -------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class HostTime:
-    """When something happened, in nanoseconds.
+    """When something happened on a host.  `HostTime()` means "when the line appeared in the log".
 
-    By the host's true monotonic clock (`host_ns`), or by the wall clock that the server sees (`wall_ns`; a clock fault
-    shifts it).  With neither, it is dated by when the line appeared that says it.  `error_ns` is how far off the number
-    itself may be.
+    Attributes:
+        host_ns: Nanoseconds on the host's true monotonic clock (`CLOCK_MONOTONIC`).
+        wall_ns: Nanoseconds since 1970 on the wall clock that the server sees.  A clock fault skews it.
+        error_ns: The maximum error of the time in either direction, in nanoseconds.
     """
 
     host_ns: int | None = None
@@ -87,35 +123,61 @@ class HostTime:
     error_ns: int = 0
 
     def later(self, ns: int) -> HostTime:
-        """The same time, with the host's monotonic clock shifted by this amount."""
+        """Shift a monotonic time.
+
+        Args:
+            ns: Nanoseconds to add to `host_ns`.
+
+        Returns:
+            The shifted time, or this one if it has no `host_ns`.
+        """
         return self if self.host_ns is None or not ns else replace(self, host_ns=self.host_ns + ns)
 
 
 @dataclass(frozen=True, slots=True)
 class GrantedEpoch:
-    """The vote that makes a leader: the epoch that a server granted last, and the `identity` to which it did.
+    """A binding vote: the latest epoch that a server granted, and to whom.
 
-    In Raft it is the vote of a term, in ZAB the acknowledgement of a leader's epoch.  `leader` None: it granted this
-    epoch to nobody.  A server that does not say to whom has no such vote.
+    In Raft this is `votedFor` in `currentTerm` (Ongaro and Ousterhout 2014, section 5.2).  In ZAB it is the
+    acknowledgement of a leader's new epoch (Junqueira, Reed and Serafini 2011, phase 1).  Report it only if the server
+    says whom it voted for.
+
+    Attributes:
+        epoch: The epoch, or term.
+        leader: The `identity` of the server that received the vote.  None if the server voted for nobody.
     """
 
     epoch: int
     leader: str | None
 
     def value(self, sid_of: Mapping[str, int]) -> dict[str, Any] | None:
-        """The field `granted` of an op; None for the id of nobody in `sid_of`."""
+        """Build the `granted` field of an op.
+
+        Args:
+            sid_of: The sid of every server, by `identity`.
+
+        Returns:
+            `{"epoch": 3, "to": 2}`, or None if the vote went to an unknown server.
+        """
         to = "nobody" if self.leader is None else sid_of.get(self.leader)
         return None if to is None else {"epoch": self.epoch, "to": to}
 
 
 @dataclass(frozen=True, slots=True)
 class StateReport:
-    """One statement of one server about one instant: whom it has for its leader, in which epoch.
+    """A server's role, leader and epoch at one instant.  It becomes a `state` op (docs/history.md).
 
-    `leader` is an `identity`.  `established`: it leads, and a quorum has acknowledged its epoch; None: it leads, and
-    does not say whether that is still so.  `serving`: it has
-    joined its leader, or leads those that have joined.  `more` holds the fields of the op `state` (docs/history.md)
-    that go beyond that, such as `round`, `vote` and `accepted_epoch`.
+    Attributes:
+        at: When the server was in this state.
+        role: Its role.
+        leader: The `identity` of its leader, which is its own if it leads.  None if unknown.
+        epoch: The epoch, or term, in which it leads or follows.  None if unknown.
+        established: True if it leads and a quorum has acknowledged its epoch.  None if it leads, and does not report
+            whether that still holds.
+        serving: Whether it has synchronized with its leader, or leads servers that have.  None if unknown.
+        extra: More fields for the op, such as `round`, `vote` and `accepted_epoch`.
+        granted: Its latest vote, once that is on its disk.
+        group: In a system with many leaders, the stream, queue or shard that the report is about.
     """
 
     at: HostTime
@@ -127,18 +189,21 @@ class StateReport:
     extra: Mapping[str, Any] = field(default_factory=dict)
     granted: GrantedEpoch | None = None
     group: str | None = None
-    """The group that it is about, where a run has many: a stream, a queue, a shard."""
 
     def value(self, sid: int, sid_of: Mapping[str, int]) -> dict[str, Any]:
-        """The value of the op `state`, of server `sid`.
+        """Build the value of the `state` op.
 
-        A leader that is nobody in `sid_of` is unknown, and named as a `stranger` for people.
+        Args:
+            sid: The sid of the server that reported.
+            sid_of: The sid of every server, by `identity`.
+
+        Returns:
+            The op's value.  A leader that is not in `sid_of` counts as unknown, and its id is stored under `stranger`.
         """
-        phase = {True: "broadcast", False: None, None: None}[self.serving]
         return {
             "sid": sid,
             "role": self.role,
-            "phase": phase,
+            "phase": "broadcast" if self.serving else None,
             "leader": None if self.leader is None else sid_of.get(self.leader),
             **({} if self.leader is None or self.leader in sid_of else {"stranger": self.leader}),
             "epoch": self.epoch,
@@ -151,9 +216,15 @@ class StateReport:
 
 @dataclass(frozen=True, slots=True)
 class StoredState:
-    """What the disk of a server holds of its promises, read between its death and its next start.
+    """The epochs and the vote on a server's disk.  It becomes a `stored` op (docs/history.md).
 
-    What is not known is None, as in `StateReport`, and accuses nobody.  In Raft the term is the accepted epoch.
+    Leave a field None if it is unknown.  An unknown field never causes a violation.
+
+    Attributes:
+        accepted_epoch: The highest epoch that the server has promised to honor.  In Raft, `currentTerm`.
+        current_epoch: In ZAB, the epoch of the leader whose history the server has.
+        granted: Its latest vote.
+        group: In a system with many leaders, the group that the state belongs to.
     """
 
     accepted_epoch: int | None = None
@@ -162,19 +233,31 @@ class StoredState:
     group: str | None = None
 
     def value(self, sid_of: Mapping[str, int]) -> dict[str, Any]:
-        """The value of the op `stored`."""
-        said = {
+        """Build the value of the `stored` op.
+
+        Args:
+            sid_of: The sid of every server, by `identity`.
+
+        Returns:
+            The fields that are known.
+        """
+        fields = {
             "group": self.group,
             "accepted_epoch": self.accepted_epoch,
             "current_epoch": self.current_epoch,
             "granted": None if self.granted is None else self.granted.value(sid_of),
         }
-        return {name: value for name, value in said.items() if value is not None}
+        return {name: value for name, value in fields.items() if value is not None}
 
 
 @dataclass(frozen=True, slots=True)
 class ProcessStarted:
-    """The server's process runs.  `more` are fields of the op `started`."""
+    """A new process of the server has started.
+
+    Attributes:
+        at: When it started.
+        extra: Fields for the `started` op, such as `pid` or `version`.
+    """
 
     at: HostTime
     extra: Mapping[str, Any] = field(default_factory=dict)
@@ -182,7 +265,12 @@ class ProcessStarted:
 
 @dataclass(frozen=True, slots=True)
 class ProcessStopped:
-    """The server says that it ends.  `more` are fields of the op `stopped`."""
+    """The server reports that it is shutting down.
+
+    Attributes:
+        at: When it reported that.
+        extra: Fields for the `stopped` op.
+    """
 
     at: HostTime
     extra: Mapping[str, Any] = field(default_factory=dict)
@@ -190,7 +278,12 @@ class ProcessStopped:
 
 @dataclass(frozen=True, slots=True)
 class UnreadableLine:
-    """A line that should have been a statement and is none, and why.  It is dated by the time at which it was read."""
+    """A line that should have been a report, but could not be parsed.  A run with such a line is unknown at best.
+
+    Attributes:
+        line: The line.  Truncate it if it may be long.
+        why: Why it could not be parsed.
+    """
 
     line: str
     why: str
@@ -198,11 +291,14 @@ class UnreadableLine:
 
 @dataclass(frozen=True, slots=True)
 class ReportedError:
-    """What the system itself reported as wrong: never judged, always shown.
+    """An error that the system itself logged or left on its disk.  It is always shown, and never affects the verdict.
 
-    `signature` is the same for the same trouble, and without numbers.  Where it can be, it is a noun in the singular,
-    such as "digest mismatch": then people read "3 digest mismatches".  `line` is as the server wrote it, cut where it
-    is very long.  `at` is None of what was found when the servers had ended; `count` is how often it was found.
+    Attributes:
+        at: When it was logged.  None if it was found after the servers had stopped.
+        signature: A text without numbers that groups errors of the same kind.  Prefer a singular noun such as "digest
+            mismatch", which reports turn into "3 digest mismatches".
+        line: The line as the server wrote it.  Truncate it if it may be long.
+        count: How many times it occurred.
     """
 
     at: HostTime | None
@@ -213,9 +309,13 @@ class ReportedError:
 
 @dataclass(frozen=True, slots=True)
 class GroupCreated:
-    """There is a group, and these servers take part in it, each by its `identity`.
+    """A group with its own leader exists, such as a stream or a shard.
 
-    It comes before all else that its server says of the group.  Every server may say so, and as often as it likes.
+    Yield it before any other report about the group.  Every server may report it, any number of times.
+
+    Attributes:
+        group: The group's name.
+        members: The `identity` of each server in the group.
     """
 
     group: str
@@ -223,37 +323,57 @@ class GroupCreated:
 
 
 ServerReport = StateReport | ProcessStarted | ProcessStopped | ReportedError | UnreadableLine | GroupCreated
+"""Anything that a `LogParser` can find in a log."""
 
 
 class LogParser(Protocol):
-    """How a server's own reports are read while a run goes on.  It lives across restarts of the server."""
+    """Parses one server's log while the run is in progress.  The same parser sees every restart of the server."""
 
     @property
     def path(self) -> str:
-        """The file that the server writes, relative to the place's directory."""
+        """The file that the server writes, relative to `Node.directory`."""
 
     def parse(self, line: str) -> Iterable[ServerReport]:
-        """The statements that complete with this line; none for a line that says nothing of leadership."""
+        """Parse the next line of the log.
+
+        Args:
+            line: One line, without its newline.
+
+        Returns:
+            The reports that this line completes.  Most lines have none.
+        """
 
 
 @runtime_checkable
 class SupportsUnwrap(Protocol):
-    """A `LogParser` whose file has lines of ours, beside or around the text that it tries to understand."""
+    """A `LogParser` whose file wraps the server's own text, for example in JSON."""
 
     def unwrap(self, line: str) -> str:
-        """The text of this line in which the reader looks for a state; empty if there is none."""
+        """Extract the server's own text.  The harness quotes it when nothing in a log could be parsed.
+
+        Args:
+            line: One line of the file.
+
+        Returns:
+            The text in which the parser searches for a state, or "" if the line has none.
+        """
 
 
-# ---- what a system is ------------------------------------------------------------------------------------------------
+# ---- what a system promises ------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
 class PromiseClaim:
-    """What a system claims of one promise.
+    """What a system claims about one promise.  A promise that a profile does not mention is claimed to hold always.
 
-    "always": it holds.  "within": it holds within `bound_s`, which is `formula` in words.  "reported": it is looked at
-    and not judged, because of `why`.  `convergence` and `stepping-down` need a bound in either case: the acts at the
-    end of a run last as long.
+    Attributes:
+        promise: The name of the promise, such as `unique-leader` (docs/history.md).
+        kind: `always` if it must always hold, `within` if it must hold within `bound_s`, or `reported` if it is only
+            measured and shown.
+        bound_s: The bound in seconds.  `convergence` and `stepping-down` need one even if they are only reported,
+            because it sets the length of the recovery phases at the end of a run.
+        formula: How the bound follows from the settings, for people to read.
+        why: Why the promise is only reported.
     """
 
     promise: str
@@ -265,9 +385,12 @@ class PromiseClaim:
 
 @dataclass(frozen=True)
 class ServerPort:
-    """A port on which a server listens, at its place's address.
+    """A port on which every server listens.
 
-    `peers`: the other servers use it, too.  Else only its own host does, as clients do, which come through SSH.
+    Attributes:
+        number: The port number.
+        protocol: `tcp` or `udp`.
+        peers: True if other servers connect to it.  False if only clients do, which arrive through SSH.
     """
 
     number: int
@@ -276,70 +399,86 @@ class ServerPort:
 
 
 RUN_S = 60.0
-"""Default length of a run, for most systems."""
+"""Default length of a run, in seconds."""
 BOOT_BOUND_S = 15.0
-"""Default bound on the time from a server's start to its first report of a state."""
+"""Default bound, in seconds, on the time from a server's start to its first `StateReport`."""
 
 
 @dataclass(frozen=True)
 class Profile:
-    """What the harness has to know of a system, in this ensemble, with these settings."""
+    """What the harness needs to know about a system, for one ensemble and one set of settings.
+
+    Attributes:
+        name: One word.  Runs are named after it.
+        claims: The promises that have a bound, or that the system does not make.
+        detect_s: Seconds until the whole ensemble has noticed that its leader is gone.  Faults that are meant to force
+            an election last longer than this.
+        epoch_word: What the system calls an epoch, such as "term".  Reports use this word.
+        observers: Whether a server may take part without a vote.
+        groups: Whether quorums may be hierarchical.
+        many_leaders: Whether it elects a leader for each of many groups.  The log parser announces each group with
+            `GroupCreated`.
+        groups_prepared: Whether it has no group, and so no leader, until `SupportsPrepare.prepare` has created one.
+        boot_s: Seconds that a server typically takes to start, if that is long.  Storms wait this long after each
+            burst, so that the next burst hits running servers.
+        restart_s: Seconds from a cold start of all servers until clients can write.  If it is not 0, storms include a
+            cold start that one server misses.  That server then votes with a stale disk.
+        bugs: The names of the bugs that can be planted.
+        simulated: Whether the simulator runs this system's protocol core.
+        settings: Settings to record in the `run` op.
+        ports: Before a run, the harness checks that they are free on every host, and that peers can reach them.
+        title: The name that reports show, such as "Apache ZooKeeper".  Defaults to `name`.
+        protocol: The name of its wire protocol.  Systems with the same protocol, ports and `settings` can share an
+            ensemble.  Empty if it can only be tested alone.
+        systems: In a mixed ensemble, the title of each host's system.
+        run_s: The length in seconds of a run that has no time limit.  Slow elections need longer runs.
+        boot_bound_s: Maximum seconds from a server's start to its first `StateReport`, even on a busy host with no
+            peer in reach.  A run in which a server takes longer is not valid.
+        detection_s: The shortest silence, in seconds, that can trip the failure detector.  Defaults to `detect_s`.
+        complete_reports: Whether a server reports every change of its state.  Logs and polls do not, so their silence
+            is not evidence.
+        reports_from: What the user should check when reports are missing or contradicted, as a noun phrase such as
+            "the level of the log".
+    """
 
     name: str
-    """In one word: runs are named after it."""
     claims: Sequence[PromiseClaim]
     detect_s: float
-    """Seconds until the ensemble notices that its leader is gone; faults that are to cost a leader last longer."""
     epoch_word: str = "epoch"
-    """What this system calls an epoch, for people: "term"."""
     observers: bool = False
-    """Whether a server may take part without a vote."""
     groups: bool = False
-    """Whether quorums may be hierarchical."""
     many_leaders: bool = False
-    """Whether it elects a leader for each of many groups; `follow` says which there are (`GroupCreated`)."""
     groups_prepared: bool = False
-    """Whether it has no group, and so no leader, until `prepare` has made one."""
     boot_s: float = 0.0
-    """Seconds that a server takes to start, where that is long.  Storms leave as much time after each bout, so that the
-    next one hits servers that run."""
     restart_s: float = 0.0
-    """Seconds that servers take, when all of them start together, until clients can write.  Storms then have a cold
-    start that one server misses, and in which it votes with its stale disk.  0: they have none."""
     bugs: Collection[str] = ()
-    """The names of the bugs that can be planted."""
     simulated: bool = False
-    """Whether its protocol core is the one that the simulator runs."""
     settings: Mapping[str, Any] = field(default_factory=dict)
-    """Settings that go into the op `run`."""
     ports: Sequence[ServerPort] = ()
-    """Before a run they have to be free on every host, and hosts have to reach each other on those of peers."""
     title: str = ""
-    """What people call it: "Apache ZooKeeper"; empty is `name`."""
     protocol: str = ""
-    """What its servers speak with each other and with clients.  Systems that give the same name for it can share an
-    ensemble, if their ports and `settings` are the same; empty: it shares none."""
     systems: Mapping[str, str] = field(default_factory=dict)
-    """Of an ensemble of several systems, the title of each host's."""
     run_s: float = RUN_S
-    """Length of a run that has no time limit of its own.  Slow elections need longer runs."""
     boot_bound_s: float = BOOT_BOUND_S
-    """Maximum seconds from a server's start to its first `StateReport`, also on a busy host, and with no peer in reach.  A
-    server that takes longer keeps the run from being valid."""
     detection_s: float | None = None
-    """The shortest silence, in seconds, that can trip its failure detector.  None: `detect_s`."""
     complete_reports: bool = False
-    """Whether a server reports every change of its state.  Logs and polls do not: their silence is no evidence."""
     reports_from: str = ""
-    """What to check when reports are missing or contradicted, as a noun: "the patterns under [says]"."""
+
+
+# ---- how a server runs -----------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
 class Command:
-    """How a server is started: `env` is added to the host's environment, `output` gets stdout and stderr, appended.
+    """How to start a server.  The process must be the server itself, in the foreground.
 
-    `clck` is the address (on the host) at which the server answers the four-letter word `clck` with its own clocks;
-    None where it has no such word, and a bent clock is verified without it.
+    Attributes:
+        argv: The program and its arguments.
+        cwd: The absolute path of its working directory.
+        output: The absolute path of the file to which its stdout and stderr are appended.
+        env: Variables to add to the host's environment.
+        clck: The address and port at which the server answers the four-letter word `clck` with its own clocks.  Only
+            Onethrone's server does.  With None, clock faults are verified without it.
     """
 
     argv: tuple[str, ...]
@@ -350,168 +489,407 @@ class Command:
 
 
 class Lifecycle(Protocol):
-    """How a server comes to be on its host.  Paths are relative to the place's directory."""
-
-    def logs(self, host: str) -> tuple[str, ...]:
-        """The files to fetch from the host when the run ends."""
+    """How to install and start a server, and which logs to fetch.  Paths are relative to `Node.directory`."""
 
     def files(self, host: str) -> dict[str, bytes]:
-        """The files that must be there before the server starts.  Programs (ELF) are made executable."""
+        """List the files to install before the server first starts.
 
-    def command(self, host: str) -> Command: ...
+        Args:
+            host: The server's host.
+
+        Returns:
+            The content of each file, by path.  ELF programs are made executable.
+        """
+
+    def command(self, host: str) -> Command:
+        """Describe how to start the server.  The same command restarts it after a fault.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            The command to run there.
+        """
+
+    def logs(self, host: str) -> tuple[str, ...]:
+        """List the files to copy into the run's folder when the run finishes.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            Their paths.
+        """
 
 
 @runtime_checkable
 class SupportsDataDir(Protocol):
-    """A `Lifecycle` whose servers keep all that they store in one folder.  Only such a server's disk can be full."""
+    """A `Lifecycle` whose servers store everything in one directory.  Disk faults require this."""
 
     def data_dir(self, host: str) -> str:
-        """The folder, relative to the place's directory; empty where the server of this host has none."""
+        """Name the data directory.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            Its path relative to `Node.directory`, or "" if this server has none.
+        """
 
 
 @runtime_checkable
 class SupportsInspection(Protocol):
-    """A `Lifecycle` whose servers leave files that show what went wrong.
-
-    When all servers have ended, the folder `remains` of each is fetched, and `inspect` looks at them together.
-    """
+    """A `Lifecycle` that searches the servers' files for damage after all servers have stopped."""
 
     def inspection_dir(self, host: str) -> str:
-        """The folder, relative to the place's directory; empty where nothing is looked at."""
+        """Name the directory to fetch for `inspect`.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            Its path relative to `Node.directory`, or "" if there is nothing to inspect.
+        """
 
     def inspect(self, folders: Mapping[str, Path]) -> Iterable[tuple[str, ReportedError]]:
-        """What is wrong, by host; `folders` are the copies.  Hosts may hold anything: read with bounds."""
+        """Inspect the files of all servers together.
+
+        Args:
+            folders: The local copy of each `inspection_dir`, by host.  Hosts are not trusted, so limit what you read.
+
+        Returns:
+            Each error, with the host that it belongs to.
+        """
 
 
 @runtime_checkable
 class SupportsPrepare(Protocol):
-    """A `Lifecycle` whose servers need something before a run can begin, such as tables or streams."""
+    """A `Lifecycle` whose cluster needs setup before faults can start, such as tables or streams."""
 
     def prepare(self, host: str) -> Sequence[str]:
-        """The command that makes it, run once: on the first host, when all servers follow one leader.
+        """Describe the setup command.  It runs once, as soon as all servers follow one leader.
 
-        Where it makes the first group (`Profile.groups_prepared`), it runs when all servers have said that they
-        started, and waits itself until they can do what it asks for.
+        With `Profile.groups_prepared` it runs as soon as all servers have started, and must wait until they are ready.
+
+        Args:
+            host: The first host, on which the command runs.
+
+        Returns:
+            The program and its arguments.
         """
 
 
 @runtime_checkable
 class SupportsStepDown(Protocol):
-    """A `Lifecycle` whose leader may be asked to step down."""
+    """A `Lifecycle` whose leader can be asked to step down.  The `step-down` fault requires this."""
 
     def step_down(self, host: str) -> Sequence[str] | None:
-        """The command that asks the server of this host, run there; None: it cannot be asked.
+        """Describe the command that asks a server to step down.
 
-        It succeeds when the server has heard it, whether it leads or not, and prints what the server answered.
+        The command must print the server's response, and exit with 0 if the server received the request, whether it
+        leads or not.
+
+        Args:
+            host: The server's host, on which the command runs.
+
+        Returns:
+            The program and its arguments, or None if this server does not support it.
         """
 
 
 @runtime_checkable
 class SupportsStoredState(Protocol):
-    """A `Lifecycle` whose servers keep their epochs and votes in files that can be read while no server runs.
+    """A `Lifecycle` whose servers store their epochs and votes in files that the plug-in can parse.
 
-    Each time that a server's process has ended, its host's injector reads them before it starts another.  So the
-    process that the command starts has to be the one that writes them.
+    Whenever a server's process exits, the host's injector reads the files before it starts another one.  So the process
+    that `command` starts must be the one that writes them.  The `stored` promise compares them with what the server had
+    reported: Raft requires term and vote on disk before a server responds (Ongaro and Ousterhout 2014, figure 2).
     """
 
     def state_files(self, host: str) -> tuple[str, ...]:
-        """The files, relative to the place's directory; `*` stands for any name: `js/*/tav.idx`."""
+        """List the files.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            Paths relative to `Node.directory`.  `*` matches any name, as in `js/*/tav.idx`.
+        """
 
     def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
-        """What they hold.  A file that was not there is not in `files`."""
+        """Parse the files of a server that has stopped.
+
+        Args:
+            host: The server's host.
+            files: The content of each file that exists, by path.
+
+        Returns:
+            The state on disk, one for each group.
+        """
 
 
 @runtime_checkable
 class SupportsLiveStoredState(SupportsStoredState, Protocol):
-    """A `Lifecycle` whose files are read while a server runs, too: it may break a promise there for a moment.
+    """A `Lifecycle` whose state files are also read while the server runs, to catch a vote that is briefly lost.
 
-    Each file is read as soon as it was written.  Of two changes within a millisecond or so, only the second is seen.
+    Each file is read as soon as it is written.  Of two writes within about a millisecond, only the second is seen.
     """
 
     def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
-        """What is sure now that these files changed.  Only the promise `votes` is judged by it."""
+        """Parse files that a running server has just written.  Only the `votes` promise uses the result.
+
+        Args:
+            host: The server's host.
+            files: The content of each changed file, by path.
+
+        Returns:
+            Only what is certain.  Leave out anything that may be a write in progress.
+        """
+
+
+# ---- the system, and its optional capabilities -----------------------------------------------------------------------
+
+
+class System(Protocol):
+    """A system under test, for one ensemble.  Your plug-in implements this, and does not need to inherit from it.
+
+    Attributes:
+        Settings: A subclass of `msgspec.Struct` in which every field has a default.  Its fields are the keys of
+            `[system.NAME]` in a plan.  A field whose name ends in `_s` is in seconds, and also accepts "10m".
+    """
+
+    Settings: Any
+
+    def __init__(self, settings: Any, ensemble: Ensemble) -> None:
+        """Create the system for one ensemble.
+
+        Args:
+            settings: An instance of `Settings`.
+            ensemble: The servers of the run.  Their addresses are empty before hosts exist.
+
+        Raises:
+            UsageError: The system cannot run with these settings on this ensemble.
+        """
+
+    def profile(self) -> Profile:
+        """Describe the system.
+
+        Returns:
+            Its claims, timing, ports and features.
+        """
+
+    def identity(self, host: str) -> str:
+        """Give the id by which the system itself refers to a server.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            The id, exactly as it appears in `StateReport.leader`.
+        """
+
+    def log_parser(self, host: str) -> LogParser:
+        """Create a parser for one server's log.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            A new parser.
+        """
+
+    def lifecycle(self) -> Lifecycle:
+        """Describe how servers are installed and started.
+
+        Returns:
+            The lifecycle.  Most plug-ins implement it in the same class, and return `self`.
+
+        Raises:
+            UsageError: The server's program is not available.
+        """
+
+    def clients(self) -> Clients | None:
+        """Describe how clients write and read values.
+
+        Returns:
+            A factory for sessions.  With None there is no workload, and `durability` is not judged.
+        """
+
+    def unsupported_faults(self, host: str) -> Mapping[str, str]:
+        """List the kinds of fault that do not apply to a server.  Storms avoid them, and schedules must not use them.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            The reason for each kind, such as `{"clock": "Go does not read the clock through the C library"}`.
+        """
 
 
 @runtime_checkable
 class SupportsStatus(Protocol):
-    """A system whose servers answer a request for their state: a second witness beside what `follow` reads."""
+    """A `System` whose servers answer status requests.
+
+    A log can drop a line, so the harness uses the status as a second witness.  If the two contradict each other, the
+    verdict is unknown rather than invalid.
+    """
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
-        """The state of this host's server, one statement for each group; none if its answer names no state.
+        """Query a server's state.  Any exception counts as no response.
 
-        Only `role`, `leader`, `epoch` and `group` are used.  A server that does not serve is LOOKING.  `connect` opens
-        a port of the server, and the caller closes the connection.  Any exception counts as no answer.
+        Args:
+            host: The server's host.
+            connect: Opens a connection to a port of that host.  The harness closes it.
+            deadline_s: Maximum seconds to wait.
+
+        Returns:
+            One report for each group, or none if the response has no state.  Only `role`, `leader`, `epoch` and `group`
+            are used.  A server that is not serving is `LOOKING`.
         """
-
-
-def status_of(system: object, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
-    """The status of a server, whose system may have none."""
-    return system.status(host, connect, deadline_s) if isinstance(system, SupportsStatus) else ()
 
 
 @runtime_checkable
 class Versioned(Protocol):
-    """A system of which any release can be run: the setting `version` says which."""
+    """A `System` whose `version` setting selects a release.  `--system NAME@VERSION` and `bisect` use it."""
 
     def releases(self) -> Sequence[str]:
-        """Every version, the oldest first.  Raises UsageError."""
+        """List the releases that can be run.
+
+        Returns:
+            Every version, oldest first.
+
+        Raises:
+            UsageError: The list is not available, for example without a network.
+        """
 
 
 @runtime_checkable
 class SupportsValidation(Protocol):
-    """Settings that may contradict each other."""
+    """`Settings` whose fields can contradict each other.  For the range of a single field, use `msgspec.Meta`."""
 
     def problems(self) -> Sequence[str]:
-        """What is wrong with them together; each begins with the key that it is about.  Ranges of single keys are said
-        by `msgspec.Meta` in their types."""
+        """Check the fields together.
+
+        Returns:
+            One sentence for each problem, starting with the name of the key.  Empty if the settings are valid.
+        """
 
 
 @runtime_checkable
 class SupportsSingleGroup(Protocol):
-    """A system with a leader for each of many groups.  Failover is measured with one: then a fault hits all writes."""
+    """A `System` with many leaders that can run with one group.  `failover` needs a fault to affect every write."""
 
     def with_one_group(self) -> msgspec.Struct:
-        """Its settings, with one group for clients."""
+        """Reduce the system to one group for clients.
+
+        Returns:
+            A copy of its `Settings`.
+        """
 
 
 EventLines = Sequence[Sequence[str]]
-"""How an event shows in the followed file: lines that come one after the other, with any others between them, each by
-the texts that it holds.  The last of them is the event.  Hosts look for it themselves, so there are no patterns."""
+"""How an event appears in a log: a sequence of lines, each given as the substrings that it must contain.
+
+Other lines may come between them, and the event happens at the last one.  They are not regular expressions, because the
+hosts search for them.  `(("became leader", "term"),)` is one line that contains both texts.
+"""
 
 
 @runtime_checkable
 class SupportsTriggers(Protocol):
-    """A system whose servers report events that a fault may wait for (`when`, docs/triggers.md)."""
+    """A `System` whose logs show events that can trigger a fault (docs/triggers.md)."""
 
     def events(self) -> Mapping[str, EventLines]:
-        """By name."""
+        """List the events.
+
+        Returns:
+            The lines of each event, by a name such as `elected`.
+        """
 
 
 @runtime_checkable
 class SupportsPerHostTriggers(SupportsTriggers, Protocol):
-    """A system whose servers report the same events in different lines."""
+    """A `System` whose servers log the same events in different words, as in a mixed ensemble."""
 
     def events_on(self, host: str) -> Mapping[str, EventLines]:
-        """By name."""
+        """List the events of one server.
+
+        Args:
+            host: The server's host.
+
+        Returns:
+            The lines of each event, by name.
+        """
+
+
+# ---- for the harness -------------------------------------------------------------------------------------------------
+
+
+def status_of(system: object, host: str, connect: Connect, deadline_s: float) -> Iterable[StateReport]:
+    """Query a server's state, if its system supports that.
+
+    Args:
+        system: Any system.
+        host: The server's host.
+        connect: Opens a connection to a port of that host.
+        deadline_s: Maximum seconds to wait.
+
+    Returns:
+        The result of `SupportsStatus.status`, or nothing.
+    """
+    return system.status(host, connect, deadline_s) if isinstance(system, SupportsStatus) else ()
 
 
 def events_of(system: object, host: str | None = None) -> Mapping[str, EventLines]:
-    """The events of a system, which may have none.  Name the `host` if you need the lines, and not just the names."""
+    """List the events that can trigger a fault, if the system has any.
+
+    Args:
+        system: Any system.
+        host: The server's host.  Leave it out if you only need the names.
+
+    Returns:
+        The lines of each event, by name.
+    """
     if host is not None and isinstance(system, SupportsPerHostTriggers):
         return system.events_on(host)
     return system.events() if isinstance(system, SupportsTriggers) else {}
 
 
-class System(Protocol):
-    """A system under test, for one ensemble."""
+_RENAMED_METHODS = {
+    "follow": "log_parser",
+    "life": "lifecycle",
+    "cannot": "unsupported_faults",
+    "configured": "read_configuration",
+    "beside": "poller",
+    "data": "data_dir",
+    "remains": "inspection_dir",
+    "disk": "state_files",
+    "stored": "parse_state_files",
+    "changed": "parse_changed_files",
+}
 
-    Settings: Any
-    """The plug-in's own table of a plan, `[system.NAME]`: a class of `msgspec.Struct`, each key with a default."""
 
-    def __init__(self, settings: Any, ensemble: Ensemble) -> None: ...
-    def profile(self) -> Profile: ...
-    def identity(self, host: str) -> str: ...
-    def log_parser(self, host: str) -> LogParser: ...
-    def lifecycle(self) -> Lifecycle: ...
-    def clients(self) -> Clients | None: ...
-    def unsupported_faults(self, host: str) -> Mapping[str, str]: ...
+def reject_old_methods(cls: type, *, parser: bool = False) -> None:
+    """Reject a plug-in that uses the method names of 0.2.  It would otherwise lose capabilities silently.
+
+    Args:
+        cls: The class of a system, of its lifecycle, or of its log parser.
+        parser: Whether it is the class of a log parser.
+
+    Raises:
+        UsageError: It has a method under an old name, and does not override the new one.
+    """
+
+    def depth(name: str) -> int:
+        """How far up the class hierarchy a method is defined."""
+        return next((level for level, base in enumerate(cls.__mro__) if name in vars(base)), len(cls.__mro__))
+
+    renamed = {"read": "parse"} if parser else _RENAMED_METHODS
+    problems = [
+        f"{cls.__module__}:{cls.__qualname__}: {old}() was renamed to {new}() in Onethrone 0.3"
+        for old, new in renamed.items()
+        if callable(getattr(cls, old, None)) and depth(old) < depth(new)
+    ]
+    if problems:
+        remedy = "Rename these methods. If one is only a helper of yours, start its name with an underscore."
+        raise UsageError("\n".join(problems), remedy=remedy)

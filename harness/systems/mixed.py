@@ -1,18 +1,18 @@
-"""Several systems in one ensemble, such as Apache ZooKeeper on n1 and our own server on n2: itself a system.
+"""A mixed ensemble, such as Apache ZooKeeper on n1 and our own server on n2.  It is a system itself.
 
-    make("zookeeper", {"n2": "onethrone"}, None, ensemble)       n2 is ours, every other server is ZooKeeper's
-    make("nats", {"n3": "nats@2.15.1"}, settings, ensemble)      two releases of one system, as in a rolling upgrade
+    create("zookeeper", {"n2": "onethrone"}, None, ensemble)       n2 runs our server, and the others ZooKeeper
+    create("nats", {"n3": "nats@2.15.1"}, settings, ensemble)      two releases of one system, as in a rolling upgrade
 
 The rules:
 
-1.  Systems can share an ensemble if their profiles name the same protocol, ports and settings.  Releases of one
+1.  Systems can share an ensemble if their profiles have the same protocol, ports and settings.  Releases of one
     plug-in always can.
-2.  A host's own plug-in answers for its server: files, command, reports, id, and faults that make no sense there.
-3.  Of each promise the weakest claim counts: reported before within, within before always, the longest bound.
-4.  The ensemble can have observers or groups if every system can.
-5.  A planted bug is in the servers of the systems that can have it.
-6.  A fault can wait for an event that every system has.  Each host watches for the lines of its own system.
-7.  Clients are those of the first host's system, since all speak one protocol; there are none if any system has none.
+2.  Each host's own plug-in provides its server's files, command, log parser, id and unsupported faults.
+3.  For each promise the weakest claim counts: `reported` over `within`, `within` over `always`, and the longest bound.
+4.  The ensemble supports observers or hierarchical quorums if every system does.
+5.  A bug is planted in the servers whose system has that bug.
+6.  A fault can be triggered by an event that every system has.  Each host watches for its own system's lines.
+7.  All systems speak one protocol, so the clients are those of the first host.  There are none if any system has none.
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ from onethrone.harness.systems.base import (
     SupportsStoredState,
     System,
     events_of,
+    reject_old_methods,
     status_of,
 )
 from onethrone.harness.workloads.base import Clients, Connect
@@ -52,24 +53,24 @@ _STRENGTH = ("always", "within", "reported")
 
 
 def name(systems: Iterable[str]) -> str:
-    """What an ensemble of these systems is called: "onethrone-zookeeper"."""
+    """The name of an ensemble of these systems, such as "onethrone-zookeeper"."""
     return "-".join(sorted(set(map(notation.name_in, systems))))
 
 
 def create(default: str, by_host: Mapping[str, str], settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
-    """The system of an ensemble in which hosts that are not in `by_host` have the `default`.
+    """Create the system for an ensemble.  Hosts that are not in `by_host` run `default`.
 
-    `settings` are those of the `default`; another system takes the keys that it has, too.  Raises UsageError where
-    there is no such system, or where systems cannot share an ensemble.
+    `settings` belong to `default`, and other systems take the fields that they share.  Raises UsageError if a system
+    does not exist, or if the systems cannot share an ensemble.
     """
     systems = {host: by_host.get(host, default) for host in ensemble.nodes} or {"": default}
-    made = {system: _part(system, settings, ensemble) for system in dict.fromkeys(systems.values())}
-    if len(made) == 1:
-        return next(iter(made.values()))
-    return MixedSystem({host: made[system] for host, system in systems.items()})
+    instances = {system: _create_one(system, settings, ensemble) for system in dict.fromkeys(systems.values())}
+    if len(instances) == 1:
+        return next(iter(instances.values()))
+    return MixedSystem({host: instances[system] for host, system in systems.items()})
 
 
-def _part(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
+def _create_one(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
     name, version, _ = notation.parse_for_host(text)
     settings = registry.convert_settings(settings, name)
     if version:
@@ -81,18 +82,18 @@ def _part(text: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> Sys
 
 
 class MixedSystem:
-    """See `harness.systems.base.System`, and `Life` there."""
+    """Implements `System`, `Lifecycle` and their optional protocols by delegating to each host's system."""
 
     Settings = msgspec.Struct
 
     def __init__(self, systems: Mapping[str, System]) -> None:
-        """`systems`: by host.  Raises UsageError where they cannot share an ensemble."""
+        """`systems`: by host.  Raises UsageError if they cannot share an ensemble."""
         self._systems = systems
         first, *others = dict.fromkeys(systems.values())
         self._profiles = [system.profile() for system in (first, *others)]
         for other, profile in zip(others, self._profiles[1:], strict=True):
             if type(other) is not type(first):
-                _refuse(self._profiles[0], profile)
+                _check_compatible(self._profiles[0], profile)
 
     def profile(self) -> Profile:
         profiles, first = self._profiles, self._profiles[0]
@@ -114,7 +115,7 @@ class MixedSystem:
             boot_bound_s=max(profile.boot_bound_s for profile in profiles),
             detection_s=min(profile.detection_s or profile.detect_s for profile in profiles),
             complete_reports=all(profile.complete_reports for profile in profiles),
-            reports_from=" and ".join(dict.fromkeys(one.reports_from for one in profiles if one.reports_from)),
+            reports_from=" and ".join(dict.fromkeys(filter(None, (profile.reports_from for profile in profiles)))),
             systems={host: _title(system.profile()) for host, system in self._systems.items()},
         )
 
@@ -138,7 +139,6 @@ class MixedSystem:
         return self.events_on(next(iter(self._systems)))
 
     def events_on(self, host: str) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.SupportsPerHostTriggers`."""
         return {
             event: lines
             for event, lines in events_of(self._systems[host]).items()
@@ -146,12 +146,14 @@ class MixedSystem:
         }
 
     def lifecycle(self) -> MixedSystem:
+        for system in self._systems.values():
+            reject_old_methods(type(system.lifecycle()))
         watched = all(isinstance(system.lifecycle(), SupportsLiveStoredState) for system in self._systems.values())
         return _WatchedMixed(self._systems) if watched else self
 
     def prepare(self, host: str) -> Sequence[str]:
-        life = self._systems[host].lifecycle()
-        return life.prepare(host) if isinstance(life, SupportsPrepare) else ()
+        lifecycle = self._systems[host].lifecycle()
+        return lifecycle.prepare(host) if isinstance(lifecycle, SupportsPrepare) else ()
 
     def logs(self, host: str) -> tuple[str, ...]:
         return self._systems[host].lifecycle().logs(host)
@@ -163,72 +165,76 @@ class MixedSystem:
         return self._systems[host].lifecycle().command(host)
 
     def data_dir(self, host: str) -> str:
-        life = self._systems[host].lifecycle()
-        return life.data_dir(host) if isinstance(life, SupportsDataDir) else ""
+        lifecycle = self._systems[host].lifecycle()
+        return lifecycle.data_dir(host) if isinstance(lifecycle, SupportsDataDir) else ""
 
     def step_down(self, host: str) -> Sequence[str] | None:
-        life = self._systems[host].lifecycle()
-        return life.step_down(host) if isinstance(life, SupportsStepDown) else None
+        lifecycle = self._systems[host].lifecycle()
+        return lifecycle.step_down(host) if isinstance(lifecycle, SupportsStepDown) else None
 
     def state_files(self, host: str) -> tuple[str, ...]:
-        life = self._systems[host].lifecycle()
-        return life.state_files(host) if isinstance(life, SupportsStoredState) else ()
+        lifecycle = self._systems[host].lifecycle()
+        return lifecycle.state_files(host) if isinstance(lifecycle, SupportsStoredState) else ()
 
     def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
-        life = self._systems[host].lifecycle()
-        return life.parse_state_files(host, files) if isinstance(life, SupportsStoredState) else ()
+        lifecycle = self._systems[host].lifecycle()
+        return lifecycle.parse_state_files(host, files) if isinstance(lifecycle, SupportsStoredState) else ()
 
     def inspection_dir(self, host: str) -> str:
-        life = self._systems[host].lifecycle()
-        return life.inspection_dir(host) if isinstance(life, SupportsInspection) else ""
+        lifecycle = self._systems[host].lifecycle()
+        return lifecycle.inspection_dir(host) if isinstance(lifecycle, SupportsInspection) else ""
 
     def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
         for plug_in, system in {type(system): system for system in self._systems.values()}.items():
-            life = system.lifecycle()
-            if isinstance(life, SupportsInspection):
-                yield from life.inspect({h: path for h, path in folders.items() if type(self._systems[h]) is plug_in})
+            lifecycle = system.lifecycle()
+            if isinstance(lifecycle, SupportsInspection):
+                yield from lifecycle.inspect(
+                    {host: path for host, path in folders.items() if type(self._systems[host]) is plug_in}
+                )
 
 
 class _WatchedMixed(MixedSystem):
     """A mixed ensemble in which every system's files can be read while its server runs."""
 
     def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterable[StoredState]:
-        life = self._systems[host].lifecycle()
-        return life.parse_changed_files(host, files) if isinstance(life, SupportsLiveStoredState) else ()
+        lifecycle = self._systems[host].lifecycle()
+        return lifecycle.parse_changed_files(host, files) if isinstance(lifecycle, SupportsLiveStoredState) else ()
 
 
 def _title(profile: Profile) -> str:
     return profile.title or profile.name
 
 
-def _refuse(one: Profile, other: Profile) -> None:
-    """Raises UsageError where the two cannot share an ensemble."""
+def _check_compatible(one: Profile, other: Profile) -> None:
+    """Raise UsageError if the two systems cannot share an ensemble."""
     names = f"{one.name} and {other.name} cannot share an ensemble"
-    silent = [profile.name for profile in (one, other) if not profile.protocol]
-    if silent:
-        raise UsageError(f"{names}: {' and '.join(silent)} can only be tested alone")
-    for what, mine, its in (
+    solitary = [profile.name for profile in (one, other) if not profile.protocol]
+    if solitary:
+        raise UsageError(f"{names}: {' and '.join(solitary)} can only be tested alone")
+    for difference, ours, theirs in (
         ("speak different protocols", one.protocol, other.protocol),
         ("listen on different ports", set(one.ports), set(other.ports)),
         ("have different settings", *_common(one.settings, other.settings)),
     ):
-        if mine != its:
-            raise UsageError(f"{names}: they {what}")
+        if ours != theirs:
+            raise UsageError(f"{names}: they {difference}")
 
 
 def _common(one: Mapping[str, Any], other: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The settings that both have, by one and by the other."""
+    """Each system's values for the settings that both have."""
     keys = one.keys() & other.keys()
     return {key: one[key] for key in keys}, {key: other[key] for key in keys}
 
 
 def _weakest(claims: Sequence[Sequence[PromiseClaim]]) -> tuple[PromiseClaim, ...]:
-    """Of each promise the weakest claim, with the longest bound.  Who is silent about a promise claims it always."""
-    by_promise: list[dict[str, PromiseClaim]] = [{claim.promise: claim for claim in of_one} for of_one in claims]
-    found = []
-    for promise in dict.fromkeys(promise for of_one in by_promise for promise in of_one):
-        all_of_it = [of_one.get(promise, PromiseClaim(promise)) for of_one in by_promise]
-        weakest = max(all_of_it, key=lambda claim: (_STRENGTH.index(claim.kind), claim.bound_s))
-        longest = max(all_of_it, key=lambda claim: claim.bound_s)
-        found.append(dataclasses.replace(weakest, bound_s=longest.bound_s, formula=longest.formula))
-    return tuple(found)
+    """The weakest claim for each promise, with the longest bound.  A promise that is not mentioned is `always`."""
+    by_promise: list[dict[str, PromiseClaim]] = [
+        {claim.promise: claim for claim in system_claims} for system_claims in claims
+    ]
+    combined = []
+    for promise in dict.fromkeys(promise for system_claims in by_promise for promise in system_claims):
+        candidates = [system_claims.get(promise, PromiseClaim(promise)) for system_claims in by_promise]
+        weakest = max(candidates, key=lambda claim: (_STRENGTH.index(claim.kind), claim.bound_s))
+        longest = max(candidates, key=lambda claim: claim.bound_s)
+        combined.append(dataclasses.replace(weakest, bound_s=longest.bound_s, formula=longest.formula))
+    return tuple(combined)

@@ -1,9 +1,9 @@
-"""How people name a system under test.  Every option and every plan is read by this parser, which imports no plug-in.
+"""The notation for a system under test, in options and in plans.  Parsing it imports no plug-in.
 
     zookeeper                      an installed system
     nats@2.12.3                    this release, where the system has a setting `version`
     etcd/election_ms=500           with settings: each value is TOML, or a text without its quotes
-    ./thing.toml                   the system that this file describes
+    ./thing.toml                   a TOML system
     package.module:Class           a plug-in
     zookeeper,n3=onethrone         a mixed ensemble: n3 runs another system, or another release
     n1=zookeeper,n2=onethrone      the same, where the other hosts keep the system of the plan
@@ -12,7 +12,7 @@ Where a command takes several ensembles, each system without a host begins the n
 
     >>> parse("nats@2.12.3/streams=2")
     SystemSpec(name='nats', version='2.12.3', settings=('streams=2',))
-    >>> [str(each) for each in parse_ensembles("zookeeper,n3=onethrone,./thing.toml")]
+    >>> [str(ensemble) for ensemble in parse_ensembles("zookeeper,n3=onethrone,./thing.toml")]
     ['zookeeper,n3=onethrone', './thing.toml']
 """
 
@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 from onethrone.harness import UsageError
 
 FILE = ".toml"
-"""The suffix of a file that describes a system."""
+"""The suffix of a TOML system."""
 
 _EXAMPLE = "give one system, or some hosts another one, as in zookeeper,n3=onethrone"
 _SYSTEM = re.compile(r"([^=]*?\.toml|[^@/=]+)(?:@([^@/=]+))?(?:/(.*))?", re.DOTALL)
@@ -58,7 +58,7 @@ class EnsembleSpec(NamedTuple):
 
 
 def is_file(text: str) -> bool:
-    """Whether the whole text is the path of a description.  A path with a comma or `=` in it has to exist."""
+    """Whether the whole text is the path of a TOML system.  A path that contains a comma or `=` must exist."""
     return text.endswith(FILE) and (not {",", "="} & set(text) or os.path.isfile(text))
 
 
@@ -110,7 +110,7 @@ def parse_ensemble(text: str) -> EnsembleSpec:
 
 
 def name_in(text: str) -> str:
-    """The name of a system without its release and settings; the text itself if it is no system."""
+    """The name of a system without its release and settings; the text itself if it cannot be parsed."""
     try:
         return parse(text).name
     except UsageError:
@@ -118,7 +118,7 @@ def name_in(text: str) -> str:
 
 
 def settings_table(settings: Iterable[str]) -> dict[str, Any]:
-    """Settings that are written KEY=VALUE, as a table.  Raises UsageError."""
+    """Parse settings of the form KEY=VALUE.  Raises UsageError."""
     table: dict[str, Any] = {}
     for setting in settings:
         key, equals, value = setting.partition("=")

@@ -23,6 +23,7 @@ from onethrone.harness.systems.base import (
     StoredState,
     UnreadableLine,
 )
+from onethrone.harness.systems.log_parsing import LINE_MAX
 from onethrone.harness.systems.zookeeper import epoch_files
 from onethrone.harness.systems.zookeeper.settings import PROTOCOL, ZooKeeperSettings, zoo_cfg
 from onethrone.harness.workloads.zookeeper import ZooKeeperClients
@@ -37,7 +38,7 @@ EVENT_LINES: dict[str, EventLines] = {
     "epoch accepted": _ACCEPTED,
     "vote granted": _ACCEPTED,
     "established": (('"established":true', '"phase":"synchronization"'),),
-    "synchronizing": _ACCEPTED,  # one report tells of both
+    "synchronizing": _ACCEPTED,  # one report covers both
     "NEWLEADER acknowledged": (('"reason":"synchronised with server ',),),
     "serving": (('"phase":"broadcast"',),),
 }
@@ -51,12 +52,10 @@ try:
 except OSError as error:
     sys.exit("its client port does not answer: %s" % error)
 """
-LINE_SHOWN = 500
-"""Characters of a line that cannot be read which go into the history."""
 
 
 class Onethrone:
-    """See `harness.systems.base.System`, and `Life` there."""
+    """Implements `System` and `Lifecycle`."""
 
     Settings = ZooKeeperSettings
 
@@ -94,7 +93,7 @@ class Onethrone:
         return {}
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.SupportsTriggers`.  Each report is of a transition, so none matches twice."""
+        """Implements `SupportsTriggers`.  The server reports only transitions, so no event matches twice."""
         return EVENT_LINES
 
     def lifecycle(self) -> Onethrone:
@@ -133,7 +132,7 @@ class Onethrone:
 
 
 class OnethroneEvents:
-    """The server writes ops already: one JSON object a line, with the host's true monotonic clock."""
+    """Implements `LogParser`.  The server writes ops itself: JSON lines, on the host's true monotonic clock."""
 
     path = EVENTS
 
@@ -154,7 +153,7 @@ class OnethroneEvents:
             elif event.f == "stopped":
                 yield ProcessStopped(at, event.value)
         except JSON_ERRORS as error:
-            yield UnreadableLine(line[:LINE_SHOWN], str(error))
+            yield UnreadableLine(line[:LINE_MAX], str(error))
 
 
 class _ReportedEvent(msgspec.Struct):

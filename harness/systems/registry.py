@@ -1,10 +1,10 @@
-"""The systems that there are, by name: entry points of the group `onethrone.systems`, or a plug-in by its place.
+"""Finds a system's plug-in: by an entry point in the group `onethrone.systems`, by its class, or by its file.
 
-    make("zookeeper", settings, ensemble)            an installed plug-in
-    make("tests.toys.claimant:Claimant", ...)        a class in a module that can be imported, or is found from here
-    make("./thing.toml", ...)                        a file that describes a system (`harness.systems.toml_system`)
+    create("zookeeper", settings, ensemble)          an installed plug-in
+    create("tests.toys.claimant:Claimant", ...)      a class in an importable module, or in the working directory
+    create("./thing.toml", ...)                      a TOML system (`harness.systems.toml_system`)
 
-A checkout that was not installed again since its pyproject.toml changed is read there, so that it needs no metadata.
+In a checkout the entry points are also read from pyproject.toml, so a new one works without reinstalling.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import importlib
 import importlib.machinery
 import importlib.metadata
 import importlib.util
+import re
 import sys
 import tomllib
 from functools import cache
@@ -22,46 +23,47 @@ import msgspec
 
 from onethrone.harness import UsageError
 from onethrone.harness.common import origin
-from onethrone.harness.systems.base import Ensemble, System
+from onethrone.harness.systems.base import Ensemble, System, reject_old_methods
 from onethrone.harness.systems.notation import FILE as FILE  # noqa: PLC0414 - part of this module's interface
 
 GROUP = "onethrone.systems"
 DEFAULT = "onethrone"
-_DESCRIBED = "onethrone.harness.systems.toml_system.system"
-_PYPROJECT = Path(__file__).parents[3] / "pyproject.toml"
+_PACKAGE = Path(__file__).parents[1]
+_INTERNAL_MODULE = re.compile(r"harness|(onethrone\.)?harness\.(systems|workloads).*")
+_MOVED = "; since 0.3, plug-ins import onethrone.systems and onethrone.errors, and CHANGELOG.md lists the new names"
 
 
 @cache
-def _places() -> dict[str, str]:
-    """The module and class of each plug-in that is known by a name."""
-    found = {entry.name: entry.value for entry in importlib.metadata.entry_points(group=GROUP)}
-    if _PYPROJECT.is_file():
-        project = tomllib.loads(_PYPROJECT.read_text(encoding="utf-8"))["project"]
-        found |= project["entry-points"][GROUP]
-    return found
+def _entry_points() -> dict[str, str]:
+    """`MODULE:CLASS` of each installed system, by name."""
+    targets = {entry.name: entry.value for entry in importlib.metadata.entry_points(group=GROUP)}
+    if _PACKAGE.is_symlink():  # only in a checkout; site-packages may hold somebody else's pyproject.toml
+        project = tomllib.loads((_PACKAGE.parents[1] / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+        targets |= project["entry-points"][GROUP]
+    return targets
 
 
 def names() -> tuple[str, ...]:
-    """Every system that is known by a name."""
-    return tuple(sorted(_places()))
+    """The names of all installed systems."""
+    return tuple(sorted(_entry_points()))
 
 
 def clear_cache() -> None:
-    """Look for plug-ins anew: one was installed since."""
-    for known in (_places, load, is_simulated):
-        known.cache_clear()
+    """Search for plug-ins again, after one has been installed."""
+    for function in (_entry_points, load, is_simulated):
+        function.cache_clear()
 
 
 def absolute(name: str, folder: Path) -> str:
-    """The name by which a system is found from anywhere: a file is named relative to `folder`."""
+    """A name that works from any directory.  The path of a TOML system is resolved against `folder`."""
     return str(folder.resolve() / name) if name.endswith(FILE) else name
 
 
 class _WorkingDirectory:
-    """Finds modules in the working directory, where people have their own plug-ins, after all other places.
+    """Finds modules in the working directory, where users keep their own plug-ins, after all other locations.
 
-    It is not in `sys.path`, because runs from other people are unpacked there, too.  Any library's optional import
-    would find a run of the right name.  So the files of a run are imported only as the plug-in that was asked for.
+    The directory is not on `sys.path`, because other people's runs are unpacked there, too, and any library's optional
+    import could pick up a run with the right name.  A run's files are imported only if they are the named plug-in.
     """
 
     def __init__(self) -> None:
@@ -75,7 +77,7 @@ class _WorkingDirectory:
     def find_spec(self, name: str, path: object, target: object = None) -> importlib.machinery.ModuleSpec | None:
         for folder, plug_ins in self._folders.items() if path is None else ():
             file = folder / f"{name}.py"
-            if origin.is_run(folder / name) and file.is_file():  # a package would take the place of the file
+            if origin.is_run(folder / name) and file.is_file():  # a package would shadow the file
                 return importlib.util.spec_from_file_location(name, file)
             allowed = name in plug_ins or not (origin.is_run(folder) or origin.is_run(folder / name))
             if allowed and (spec := importlib.machinery.PathFinder.find_spec(name, [str(folder)])):
@@ -88,49 +90,51 @@ _WORKING_DIRECTORY = _WorkingDirectory()
 
 @cache
 def load(name: str) -> type[System]:
-    """The plug-in.  Raises UsageError where there is none, or where it cannot be imported."""
+    """Import a plug-in.  Raises UsageError if it does not exist, cannot be imported, or was written for 0.2."""
     if name.endswith(FILE):
-        described: type[System] = importlib.import_module(_DESCRIBED).described(Path(name))
-        return described
-    place = name if ":" in name else _places().get(name)
-    if place is None:
+        from onethrone.harness.systems.toml_system.system import load_class  # RE2 is slow to import
+
+        return load_class(Path(name))
+    target = name if ":" in name else _entry_points().get(name)
+    if target is None:
         raise UsageError(
             f"there is no {name!r} (there are: {', '.join(names())}; a plug-in of yours is MODULE:CLASS, or FILE.toml)"
         )
-    module, _, attribute = place.partition(":")
+    module, _, attribute = target.partition(":")
     if not all(part.isidentifier() for part in module.split(".")):
         raise UsageError(f"{name!r} cannot be imported: a plug-in of yours is MODULE:CLASS")
     if ":" in name:
         _WORKING_DIRECTORY.allow(module)
     try:
-        found = importlib.import_module(module)
+        plug_in: type[System] | None = getattr(importlib.import_module(module), attribute, None)
     except ImportError as error:
-        raise UsageError(f"{name!r} cannot be imported: {error}") from None
-    plug_in: type[System] | None = getattr(found, attribute, None)
+        hint = _MOVED if _INTERNAL_MODULE.fullmatch(error.name or "") else ""
+        raise UsageError(f"{name!r} cannot be imported: {error}{hint}") from None
     if not isinstance(plug_in, type) or not hasattr(plug_in, "Settings"):
         raise UsageError(f"{name!r} is not a system: {module} has no class {attribute!r} with Settings")
+    reject_old_methods(plug_in)
     return plug_in
 
 
 def create(name: str, settings: msgspec.Struct | None, ensemble: Ensemble) -> System:
-    """The system for this ensemble; `settings` None are its defaults.  Raises UsageError."""
+    """Instantiate a system for an ensemble.  With `settings` None it has its defaults.  Raises UsageError."""
     plug_in = load(name)
     return plug_in(plug_in.Settings() if settings is None else settings, ensemble)
 
 
 def convert_settings(settings: msgspec.Struct | None, name: str) -> msgspec.Struct | None:
-    """Settings of another system for this one: what both have stays, if one's settings are the other's and more."""
-    wanted: type[msgspec.Struct] = load(name).Settings
-    if settings is None or type(settings) is wanted:
+    """Convert another system's settings.  Shared fields carry over if one class of settings extends the other."""
+    target_type: type[msgspec.Struct] = load(name).Settings
+    if settings is None or type(settings) is target_type:
         return settings
-    if not (isinstance(settings, wanted) or issubclass(wanted, type(settings))):
+    if not (isinstance(settings, target_type) or issubclass(target_type, type(settings))):
         return None
-    both = set(settings.__struct_fields__).intersection(wanted.__struct_fields__)
-    return wanted(**{key: getattr(settings, key) for key in both})
+    shared = set(settings.__struct_fields__).intersection(target_type.__struct_fields__)
+    return target_type(**{key: getattr(settings, key) for key in shared})
 
 
 def with_version(settings: msgspec.Struct | None, name: str, version: str) -> msgspec.Struct:
-    """The system's settings, None being its defaults, with this release.  Raises UsageError where it has none."""
+    """The settings, or the system's defaults, with this release.  Raises UsageError if it has no releases."""
     settings = settings or load(name).Settings()
     if "version" not in settings.__struct_fields__:
         raise UsageError(f"{name} has no releases to choose from: leave out @{version}")
@@ -139,9 +143,11 @@ def with_version(settings: msgspec.Struct | None, name: str, version: str) -> ms
 
 @cache
 def is_simulated(name: str) -> bool:
-    """Whether the simulator runs this system's protocol core.  The name may come from anybody's run, so only
-    installed systems are asked."""
+    """Whether the simulator runs this system's protocol core.
+
+    The name may come from an untrusted run, so only installed systems are loaded.
+    """
     try:
-        return name in _places() and create(name, None, Ensemble({})).profile().simulated
+        return name in _entry_points() and create(name, None, Ensemble({})).profile().simulated
     except UsageError:
         return False

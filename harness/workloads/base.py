@@ -1,13 +1,13 @@
-"""What the workload needs of a system's clients: registers that are written once, read, and read all together.
+"""The interface between the workload and a system's clients.  Plug-ins import it as `onethrone.systems`.
 
-The model.  A *register* is a number that is there or not.  A client is one session on one server, used by one thread.
-A call ends in one of three ways, which are Jepsen's three ends of an operation:
+The model.  A *register* is an integer that has either been written or not.  A client is one session on one server, and
+one thread uses it.  Every call has one of Jepsen's three outcomes:
 
-*   it returns: the operation happened, and this is its result (`ok`);
-*   it raises `OperationFailed`: the operation surely did not happen (`fail`);
-*   it raises `OutcomeUnknown`: nobody knows (`info`).  The session is of no further use.
+*   It returns.  The operation happened, and this is its result (`ok`).
+*   It raises `OperationFailed`.  The operation certainly did not happen (`fail`).
+*   It raises `OutcomeUnknown`.  The operation may or may not have happened (`info`), and the session is unusable.
 
-The rules: nothing is sent twice, and every call ends within its deadline, whatever trickles in meanwhile.
+The rules: never send a request twice, and finish every call within its deadline, even if data keeps trickling in.
 """
 
 from __future__ import annotations
@@ -17,33 +17,76 @@ from typing import Protocol
 
 
 class SocketLike(Protocol):
-    """What a connection must offer; `socket.socket` and `paramiko.Channel` do."""
+    """A connection to a server: the methods that `socket.socket` and `paramiko.Channel` have in common."""
 
-    def sendall(self, data: bytes, /) -> object: ...
-    def recv(self, count: int, /) -> bytes: ...
-    def settimeout(self, timeout: float | None, /) -> None: ...
-    def shutdown(self, how: int, /) -> None: ...
-    def close(self) -> None: ...
+    def sendall(self, data: bytes, /) -> object:
+        """Send data.
+
+        Args:
+            data: The bytes, all of which are sent.
+
+        Returns:
+            Nothing of use.
+
+        Raises:
+            OSError: The connection failed or timed out.
+        """
+
+    def recv(self, count: int, /) -> bytes:
+        """Wait for data.
+
+        Args:
+            count: Maximum number of bytes.
+
+        Returns:
+            At least one byte, or none if the server closed the connection.
+
+        Raises:
+            OSError: The connection failed or timed out.
+        """
+
+    def settimeout(self, timeout: float | None, /) -> None:
+        """Limit how long later calls block.
+
+        Args:
+            timeout: Seconds, or None for no limit.
+        """
+
+    def shutdown(self, how: int, /) -> None:
+        """Shut the connection down, which wakes a thread that is blocked on it.
+
+        Args:
+            how: `socket.SHUT_RD`, `socket.SHUT_WR` or `socket.SHUT_RDWR`.
+        """
+
+    def close(self) -> None:
+        """Close the connection."""
 
 
 Connect = Callable[[int], SocketLike]
-"""Opens a connection to a port of one host, within a deadline of its own; raises OSError, EOFError or HarnessError."""
+"""Opens a connection to a TCP port of one host, through SSH.  It has a deadline of its own, and raises `OSError`,
+`EOFError` or `HarnessError`."""
 
 
 class ClientError(Exception):
-    """A call that did not return a result; `code` is the system's own, when a server gave one."""
+    """A call did not return a result.  Raise one of the two subclasses.
 
-    def __init__(self, what: str, code: int | None = None) -> None:
-        super().__init__(what)
+    Args:
+        message: What went wrong.  It goes into the op's `error` field.
+        code: The server's own error code, if it sent one.
+    """
+
+    def __init__(self, message: str, code: int | None = None) -> None:
+        super().__init__(message)
         self.code = code
 
 
 class OperationFailed(ClientError):
-    """The operation surely did not happen."""
+    """The operation certainly did not happen: Jepsen's `fail`.  If in doubt, raise `OutcomeUnknown`."""
 
 
 class OutcomeUnknown(ClientError):
-    """Whether the operation happened is not known, and the session is of no further use."""
+    """The operation may or may not have happened: Jepsen's `info`.  The session is not used again."""
 
 
 class RegisterClient(Protocol):
@@ -51,29 +94,65 @@ class RegisterClient(Protocol):
 
     @property
     def usable(self) -> bool:
-        """False once a call ended as `OutcomeUnknown`, or after `close`."""
+        """False after a call has raised `OutcomeUnknown`, and after `close`."""
 
     def write(self, value: int) -> None:
-        """Put a value there that nobody has written."""
+        """Write a value, and return once the system has acknowledged it.
+
+        Args:
+            value: A positive integer that no client has written before.
+
+        Raises:
+            OperationFailed: The value was certainly not written.
+            OutcomeUnknown: The value may have been written.
+        """
 
     def read(self, value: int) -> int | None:
-        """The value, or None where this server does not have it."""
+        """Look up a value on this server.  The read may be stale.
+
+        Args:
+            value: A value that some client has tried to write.
+
+        Returns:
+            The value, or None if this server does not have it.
+
+        Raises:
+            ClientError: There was no valid response.
+        """
 
     def read_all(self, deadline_s: float) -> Iterable[int]:
-        """Every value that this server has, once it has caught up with what was committed before the call."""
+        """Read every value, after this server has caught up with all writes that were committed before the call.
+
+        Args:
+            deadline_s: Maximum seconds to wait.  It replaces the session's deadline.
+
+        Returns:
+            The values, in any order.
+
+        Raises:
+            ClientError: There was no complete response.
+        """
 
     def close(self) -> None:
-        """End the session in good order, if the server answers soon, and hang up."""
+        """Close the session cleanly if the server responds promptly, and disconnect."""
 
     def abort(self) -> None:
-        """Wake the thread that waits in a call of this client; the call ends as `OutcomeUnknown`.  Any thread may call it."""
+        """Interrupt the call in progress, which then raises `OutcomeUnknown`.  Any thread may call this."""
 
 
 class Clients(Protocol):
-    """How sessions are opened."""
+    """A factory for sessions."""
 
     def connect(self, connect: Connect, deadline_s: float) -> RegisterClient:
-        """A session on the server of the host that `connect` leads to; each of its calls ends within `deadline_s`.
+        """Open a session.
 
-        Raises OSError, EOFError, HarnessError or `OperationFailed`: no operation can have happened.
+        Args:
+            connect: Opens a connection to a port of the server's host.
+            deadline_s: Maximum seconds for each call of the session.
+
+        Returns:
+            The new session.
+
+        Raises:
+            OperationFailed: The server refused the session.  The errors of `connect` may propagate, too.
         """

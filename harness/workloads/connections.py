@@ -1,49 +1,69 @@
-"""What sessions have in common, whatever protocol they speak: a connection, and how it ends."""
+"""What the sessions of all protocols share: a connection, and how it is closed."""
 
 from __future__ import annotations
 
 import contextlib
+import time
 
 from onethrone.harness.workloads.base import OperationFailed, OutcomeUnknown, SocketLike
 
 
 class ClientSession:
-    """One session over one connection, used by one thread: the part of `RegisterClient` that no protocol changes."""
+    """One session over one connection, for one thread: the part of `RegisterClient` that is the same everywhere."""
 
     def __init__(self, connection: SocketLike, deadline_s: float) -> None:
         self._connection = connection
         self._deadline_s = deadline_s
-        self._broken = ""
-        """Why the session is over; empty while it is not."""
+        self._closed_because = ""
+        """Empty while the session is usable."""
 
     @property
     def usable(self) -> bool:
-        """False once a call ended as `OutcomeUnknown`, or after `close`."""
-        return not self._broken
+        return not self._closed_because
 
     def close(self) -> None:
-        """Hang up."""
-        self._broken = self._broken or "closed"
+        self._closed_because = self._closed_because or "closed"
         disconnect(self._connection)
 
     def abort(self) -> None:
-        """Wake the thread that waits in a call of this session; the call ends as `OutcomeUnknown`.  Any thread may call it."""
         disconnect(self._connection)
 
     def _check_usable(self) -> None:
-        """Raises `OperationFailed`: nothing is sent when the session is over."""
-        if self._broken:
-            raise OperationFailed(f"not sent: the session is over ({self._broken})")
+        """Raise `OperationFailed` if the session is closed, because then nothing is sent."""
+        if self._closed_because:
+            raise OperationFailed(f"not sent: the session is over ({self._closed_because})")
 
-    def _break(self, why: str, code: int | None = None) -> OutcomeUnknown:
-        """The session is over.  Returns what the call has to raise."""
-        self._broken = self._broken or why
-        return OutcomeUnknown(why, code)
+    def _fail(self, reason: str, code: int | None = None) -> OutcomeUnknown:
+        """Mark the session as unusable, and return the exception for the caller to raise."""
+        self._closed_because = self._closed_because or reason
+        return OutcomeUnknown(reason, code)
+
+    def _exchange_line(self, request: bytes, deadline_s: float, bytes_max: int) -> bytes:
+        """Send a line and receive one, from a server that only speaks when asked.  Raises OSError or EOFError."""
+        deadline = time.monotonic() + deadline_s
+        self._connection.settimeout(max(0.01, deadline_s))
+        self._connection.sendall(request + b"\n")
+        response = bytearray()
+        while not response.endswith(b"\n"):
+            self._connection.settimeout(remaining_s(deadline))
+            data = self._connection.recv(1 << 16)
+            response += data
+            if not data or len(response) > bytes_max:
+                raise EOFError("the answer is cut off, or too long")
+        return bytes(response)
+
+
+def remaining_s(deadline: float) -> float:
+    """Seconds until a deadline on the monotonic clock.  Raises TimeoutError if it has passed."""
+    seconds = deadline - time.monotonic()
+    if seconds <= 0:
+        raise TimeoutError
+    return seconds
 
 
 def disconnect(connection: SocketLike) -> None:
-    """Close it, and wake the thread that waits for its data."""
-    with contextlib.suppress(OSError, EOFError):  # it may be gone already, which is what is wanted
+    """Close a connection, and wake any thread that is blocked on it."""
+    with contextlib.suppress(OSError, EOFError):  # it may be closed already
         connection.shutdown(2)
     with contextlib.suppress(OSError, EOFError):
         connection.close()

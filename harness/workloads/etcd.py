@@ -1,12 +1,10 @@
 """Registers in etcd, over the JSON gateway that every server has (`/v3/kv/...`).
 
-The value 7 is the key `onethrone/0000000007`, which holds "7".  A call ends in one of three ways
-(`harness.workloads.base`).  `OperationFailed`: the request never left, or etcd refused it before it proposed anything.
-`Unknown`: anything else.  An etcd that lost its leader, for example, answers "request timed out" to a write that the
-next leader may still commit.
+The value 7 is the key `onethrone/0000000007`, which holds "7".  A call raises `OperationFailed` if the request was
+never sent, or if etcd rejected it before proposing anything.  Any other error is `OutcomeUnknown`.  For example, an
+etcd that has lost its leader responds with "request timed out" to a write that the next leader may still commit.
 
-`read` asks the server for what it has itself (a serializable read), `read_all` for everything that was committed before
-(a linearizable one).
+`read` is a serializable read of the server's own copy.  `read_all` is linearizable.
 """
 
 from __future__ import annotations
@@ -20,18 +18,18 @@ from collections.abc import Mapping
 from typing import Any
 
 from onethrone.harness.workloads.base import Connect, OperationFailed, SocketLike
-from onethrone.harness.workloads.connections import ClientSession, describe_error
+from onethrone.harness.workloads.connections import ClientSession, describe_error, remaining_s
 
 PREFIX, AFTER = b"onethrone/", b"onethrone0"
 """The keys of all registers, and the first key after them."""
-ANSWER_BYTES_MAX = 64 << 20
+RESPONSE_BYTES_MAX = 64 << 20
 
 _REFUSED = frozenset({3, 8, 12})
 """gRPC codes after which nothing was done: InvalidArgument, ResourceExhausted, Unimplemented."""
 
 
 class EtcdClients:
-    """See `harness.workloads.base.Clients`."""
+    """Implements `Clients`."""
 
     def __init__(self, port: int) -> None:
         self._port = port
@@ -41,50 +39,50 @@ class EtcdClients:
 
 
 class EtcdRegisters(ClientSession):
-    """See `harness.workloads.base.RegisterClient`."""
+    """Implements `RegisterClient`."""
 
     def write(self, value: int) -> None:
         self._call("kv/put", {"key": _base64(_key(value)), "value": _base64(b"%d" % value)}, self._deadline_s)
 
     def read(self, value: int) -> int | None:
-        found = self._call("kv/range", {"key": _base64(_key(value)), "serializable": True}, self._deadline_s)
-        return next((int(base64.b64decode(pair["value"])) for pair in found.get("kvs", ())), None)
+        response = self._call("kv/range", {"key": _base64(_key(value)), "serializable": True}, self._deadline_s)
+        return next((int(base64.b64decode(pair["value"])) for pair in response.get("kvs", ())), None)
 
     def read_all(self, deadline_s: float) -> list[int]:
-        asked = {"key": _base64(PREFIX), "range_end": _base64(AFTER), "keys_only": True}
-        found = self._call("kv/range", asked, deadline_s)
-        return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in found.get("kvs", ())]
+        request = {"key": _base64(PREFIX), "range_end": _base64(AFTER), "keys_only": True}
+        response = self._call("kv/range", request, deadline_s)
+        return [int(base64.b64decode(pair["key"])[len(PREFIX) :]) for pair in response.get("kvs", ())]
 
     def status(self) -> dict[str, Any]:
-        """The server's answer to `/v3/maintenance/status`.  Raises `OperationFailed` or `Unknown`."""
+        """The response to `/v3/maintenance/status`.  Raises `ClientError`."""
         return self._call("maintenance/status", {}, self._deadline_s)
 
-    def _call(self, what: str, asked: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
-        """The answer to one request.  Raises `OperationFailed` or `Unknown`."""
+    def _call(self, endpoint: str, request: Mapping[str, Any], deadline_s: float) -> dict[str, Any]:
+        """Send one request, and return its response.  Raises `ClientError`."""
         self._check_usable()
-        body = json.dumps(asked).encode()
-        head = f"POST /v3/{what} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(body)}\r\n\r\n"
+        body = json.dumps(request).encode()
+        head = f"POST /v3/{endpoint} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(body)}\r\n\r\n"
         stream = _Stream(self._connection, time.monotonic() + deadline_s)
         try:
             stream.sendall(head.encode() + body)
             response = http.client.HTTPResponse(stream, method="POST")  # type: ignore[arg-type]  # all that it needs
             response.begin()
-            text = response.read(ANSWER_BYTES_MAX)
+            text = response.read(RESPONSE_BYTES_MAX)
             if response.length:
                 raise ValueError("the answer is cut off, or too long")
-            answer = json.loads(text)
-            if not isinstance(answer, dict):
+            result = json.loads(text)
+            if not isinstance(result, dict):
                 raise ValueError("the answer is not an object")
             if response.will_close:
-                self._broken = "the server ended the connection"
+                self._closed_because = "the server ended the connection"
         except (OSError, EOFError, http.client.HTTPException, ValueError, RecursionError) as error:
-            raise self._break(describe_error(error)) from None
+            raise self._fail(describe_error(error)) from None
         if response.status == http.client.OK:
-            return answer
-        code, why = answer.get("code"), str(answer.get("error") or response.reason)
+            return result
+        code, reason = result.get("code"), str(result.get("error") or response.reason)
         if code in _REFUSED:
-            raise OperationFailed(why, code)
-        raise self._break(why, code if isinstance(code, int) else None)
+            raise OperationFailed(reason, code)
+        raise self._fail(reason, code if isinstance(code, int) else None)
 
 
 class _Stream(io.RawIOBase):
@@ -101,20 +99,14 @@ class _Stream(io.RawIOBase):
         return True
 
     def sendall(self, data: bytes) -> None:
-        self._connection.settimeout(self._left_s())
+        self._connection.settimeout(remaining_s(self._deadline))
         self._connection.sendall(data)
 
     def readinto(self, buffer: Any) -> int:
-        self._connection.settimeout(self._left_s())
+        self._connection.settimeout(remaining_s(self._deadline))
         data = self._connection.recv(len(buffer))
         buffer[: len(data)] = data
         return len(data)
-
-    def _left_s(self) -> float:
-        left_s = self._deadline - time.monotonic()
-        if left_s <= 0:
-            raise TimeoutError
-        return left_s
 
 
 def _key(value: int) -> bytes:

@@ -1,11 +1,11 @@
-"""One session with a NATS server: requests and their answers, over NATS's text protocol.
+"""One session with a NATS server: requests and responses, over NATS's text protocol.
 
-A request is a message with an address for the answer, an *inbox*:
+A request is a message with a reply address, an *inbox*:
 
     -> PUB $JS.API.STREAM.INFO.S1 inbox.5f3a.7 0\\r\\n\\r\\n
     <- MSG inbox.5f3a.7 1 154\\r\\n{"type": "io.nats.jetstream.api.v1.stream_info_response", ...}\\r\\n
 
-A request that nobody can answer is answered by the server itself, with the status 503 in a header (HMSG).
+If a request has no responders, the server itself responds with the status 503 in a header (HMSG).
 
 This file also runs on hosts: it needs the standard library only, and Python 3.9.
 """
@@ -19,18 +19,18 @@ from collections.abc import Iterator
 from typing import Any
 
 USER, SYSTEM_USER = "onethrone", "system"
-"""Of the account that has the streams, and of the one that administers the cluster."""
+"""The users of the account that owns the streams, and of the one that administers the cluster."""
 LISTEN_S = 60.0
-"""Maximum time without a message for who listens."""
+"""Maximum seconds that a subscriber waits for a message."""
 LINE_MAX_BYTES = 64 << 10
 MESSAGE_MAX_BYTES = 64 << 20
 
 
 class NatsError(Exception):
-    """The server ended the session, or what came is not NATS's protocol."""
+    """The server closed the session, or violated the NATS protocol."""
 
 
-class NobodyAnswers(Exception):
+class NoResponders(Exception):
     """No server listens for such a request just now, so nothing was done."""
 
 
@@ -43,53 +43,53 @@ class NatsSession:
         self._unread = b""
         self._inbox = b"inbox.%s" % secrets.token_hex(8).encode()  # those of one account see each other's
         self._requests = 0
-        self._until = time.monotonic() + deadline_s
+        self._deadline = time.monotonic() + deadline_s
         self.server: dict[str, Any] = json.loads(self._line().partition(b" ")[2])
-        """What the server says of itself: its `server_id`, for example."""
-        about = {"user": user, "pass": user, "verbose": False, "headers": True, "no_responders": True}
-        self._send(b"CONNECT %s\r\nSUB %s.* 1\r\nPING\r\n" % (json.dumps(about).encode(), self._inbox))
+        """The server's INFO message, with its `server_id`."""
+        options = {"user": user, "pass": user, "verbose": False, "headers": True, "no_responders": True}
+        self._send(b"CONNECT %s\r\nSUB %s.* 1\r\nPING\r\n" % (json.dumps(options).encode(), self._inbox))
         while self._line() != b"PONG":
             pass
 
     def request(self, subject: str, body: bytes, deadline_s: float) -> bytes:
-        """The answer.  Raises NobodyAnswers, OSError (a TimeoutError among them), or NatsError."""
-        self._until = time.monotonic() + deadline_s
+        """Send a request, and return the response.  Raises NoResponders, OSError or NatsError."""
+        self._deadline = time.monotonic() + deadline_s
         self._requests += 1
         inbox = b"%s.%d" % (self._inbox, self._requests)
         self._send(b"PUB %s %s %d\r\n%s\r\n" % (subject.encode(), inbox, len(body), body))
         while True:
-            to, head, message = self._message()
-            if to != inbox:  # the late answer to an earlier request
+            recipient, head, message = self._message()
+            if recipient != inbox:  # a late response to an earlier request
                 continue
             if head.startswith(b"NATS/1.0 503"):
-                raise NobodyAnswers(f"nobody answers {subject}")
+                raise NoResponders(f"nobody answers {subject}")
             return message
 
-    def ask(self, subject: str, body: dict[str, Any], deadline_s: float) -> dict[str, Any]:
-        """The answer to a request in JSON, an object.  Raises as `request` does."""
+    def request_json(self, subject: str, body: dict[str, Any], deadline_s: float) -> dict[str, Any]:
+        """Like `request`, for a body and a response that are JSON objects."""
         try:
-            answer = json.loads(self.request(subject, json.dumps(body).encode() if body else b"", deadline_s))
+            response = json.loads(self.request(subject, json.dumps(body).encode() if body else b"", deadline_s))
         except (ValueError, RecursionError):
-            answer = None
-        if not isinstance(answer, dict):
+            response = None
+        if not isinstance(response, dict):
             raise NatsError(f"{subject}: the answer is not a JSON object")
-        return answer
+        return response
 
     def messages(self, subject: str) -> Iterator[tuple[str, bytes]]:
-        """All that anybody sends to this subject, or to those that it stands for.  Raises OSError or NatsError."""
-        self._until = time.monotonic() + LISTEN_S
+        """Subscribe to a subject, which may have wildcards, and yield its messages.  Raises OSError or NatsError."""
+        self._deadline = time.monotonic() + LISTEN_S
         self._send(b"SUB %s 2\r\n" % subject.encode())
         while True:
-            self._until = time.monotonic() + LISTEN_S
-            to, _, message = self._message()
-            yield to.decode("utf-8", "replace"), message
+            self._deadline = time.monotonic() + LISTEN_S
+            recipient, _, message = self._message()
+            yield recipient.decode("utf-8", "replace"), message
 
     def _send(self, data: bytes) -> None:
-        self._connection.settimeout(self._left_s())
+        self._connection.settimeout(self._remaining_s())
         self._connection.sendall(data)
 
     def _line(self) -> bytes:
-        """The next line that says something to us; a PING is answered, and an error of the server's raised."""
+        """The next line that is not a PING, which is answered.  Raises NatsError for an error from the server."""
         while True:
             while b"\r\n" not in self._unread:
                 if len(self._unread) > LINE_MAX_BYTES:
@@ -104,13 +104,13 @@ class NatsSession:
                 return line
 
     def _message(self) -> tuple[bytes, bytes, bytes]:
-        """To whom the next message is, its headers, and what it says."""
+        """The subject, headers and body of the next message."""
         while True:
             line = self._line()
-            kind, *words = line.split()
+            kind, *fields = line.split()
             if kind in (b"MSG", b"HMSG"):
                 break
-        head, size = int(words[-2]) if kind == b"HMSG" else 0, int(words[-1])
+        head, size = int(fields[-2]) if kind == b"HMSG" else 0, int(fields[-1])
         if not 0 <= head <= size <= MESSAGE_MAX_BYTES:
             raise NatsError(f"a message of {size} bytes")
         try:
@@ -120,17 +120,17 @@ class NatsSession:
             self._unread = line + b"\r\n" + self._unread
             raise
         data, self._unread = self._unread[:size], self._unread[size + 2 :]
-        return words[0], data[:head], data[head:]
+        return fields[0], data[:head], data[head:]
 
     def _receive(self) -> None:
-        self._connection.settimeout(self._left_s())
+        self._connection.settimeout(self._remaining_s())
         data = self._connection.recv(1 << 16)
         if not data:
             raise NatsError("the server ended the connection")
         self._unread += data
 
-    def _left_s(self) -> float:
-        left_s = self._until - time.monotonic()
-        if left_s <= 0:
+    def _remaining_s(self) -> float:
+        remaining_s = self._deadline - time.monotonic()
+        if remaining_s <= 0:
             raise TimeoutError("no answer in time")
-        return left_s
+        return remaining_s

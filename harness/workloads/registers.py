@@ -1,17 +1,17 @@
-"""What clients do during a run: write unique values through the ensemble, read them, and note what they know of each.
+"""The register workload: clients write unique values, read them back, and record the outcome of each operation.
 
-The model.  Some workers, each a thread with one session on one server, take turns: a write of the next unused integer,
-or a read of a value that some worker tried to write before.  Each operation is two ops of the history: `invoke` before
-the first byte leaves, and after it `ok`, `fail` (it surely did not happen) or `info` (nobody knows).  How a value is
-written and read is the system's business (`harness.workloads.base.Clients`).  The rules:
+The model.  Each worker is a thread with one session on one server.  It either writes the next unused integer, or reads
+a value that some worker has tried to write.  Each operation is two ops in the history: `invoke` before the first byte
+is sent, and then `ok`, `fail` (it certainly did not happen) or `info` (unknown).  The system's plug-in decides how a
+value is written and read (`harness.workloads.base.Clients`).  The rules:
 
-1.  A value is written by one request, once.  An unknown write is never tried again.
-2.  A process is a client that does one thing after the other; one whose last operation ended as `info` may still be in
-    it.  So after an `info` the worker goes on as a new process (Jepsen's rule).
-3.  After an operation without an answer, and when there is no session, the worker goes to the next server.  Looking for
-    a session is not an operation, and is not written.
-4.  When everything is healed, `read_all` asks every server, after a sync on it, for every value that it has.  Values
-    are consecutive, so the answer is short as ranges: [[1, 599], [601, 700]].
+1.  A value is written by one request, once.  A write with an unknown outcome is never retried.
+2.  A process does one operation at a time, and one that finished with `info` may still be in progress.  So after an
+    `info` the worker continues as a new process (Jepsen's rule).
+3.  After an operation without a response, or when it cannot open a session, the worker moves to the next server.
+    Opening a session is not an operation, and is not recorded.
+4.  When everything is healed, `read_all` syncs every server and reads all its values.  Values are consecutive, so they
+    are recorded as ranges: [[1, 599], [601, 700]].
 
 Example:
 
@@ -38,19 +38,19 @@ from onethrone.harness.workloads.base import ClientError, Clients, OperationFail
 LOG = logging.getLogger("onethrone.workload")
 
 RECONNECT_PAUSE_S = 0.2
-"""Between two attempts of a worker to find a server that gives it a session."""
+"""Seconds between a worker's attempts to open a session."""
 RECENT = 200
-"""Reads ask for one of this many newest values."""
+"""A read picks one of this many most recent values."""
 
 ConnectTo = Callable[[str, int], SocketLike]
 """Opens a connection to a port of a host, within a deadline of its own; raises OSError, EOFError or HarnessError."""
 
 
 _NO_SESSION = (OSError, EOFError, HarnessError, UsageError, ClientError)
-"""Why there is no session now.  A UsageError: a new SSH connection was needed, and the ssh_config is gone."""
+"""Errors of opening a session.  UsageError means that a new SSH connection was needed and the ssh_config is gone."""
 
-_Turn = tuple[int, str]
-"""Who does an operation, and on which host's server."""
+_Caller = tuple[int, str]
+"""The process that invokes an operation, and the host of its server."""
 
 
 class Workload:
@@ -84,52 +84,53 @@ class Workload:
         self._next_process = first_process
         self._workers = [_RegisterWorker(self, number) for number in range(workers)]
         self.counts: dict[str, Counter[str]] = {f: Counter() for f in ("create", "read", "read-all")}
-        """By operation, how many ended as "ok", "fail" and "info"; updated while the workers run."""
+        """By operation, how many finished as "ok", "fail" and "info"; updated while the workers run."""
         self.errors: list[str] = []
-        """Of workers that ended by an error of their own (the history could not be written, say); normally empty.  Each
-        is logged when it happens."""
+        """The errors of workers that crashed, for example because the history could not be written.  Normally empty."""
 
     def start(self) -> None:
-        """Begin; returns at once."""
+        """Start the workers, and return immediately."""
         for worker in self._workers:
             worker.thread.start()
 
     def stop(self, deadline_s: float = 10.0) -> bool:
-        """Wake and end every worker; an operation under way ends as `info`.  True when all have ended in time."""
+        """Stop every worker.  An operation in progress becomes `info`.  Returns whether all stopped in time."""
         self._stop.set()
         for worker in self._workers:
             worker.abort()
-        end = time.monotonic() + deadline_s
+        deadline = time.monotonic() + deadline_s
         for worker in self._workers:
             if worker.thread.ident is not None:
-                worker.thread.join(max(0.0, end - time.monotonic()))
+                worker.thread.join(max(0.0, deadline - time.monotonic()))
         return not any(worker.thread.is_alive() for worker in self._workers)
 
     def read_all(self, deadline_s: float = 30.0) -> list[str]:
-        """Read every value from every server, after a sync on it; returns the hosts that did not answer in time.
+        """Sync every server and read all its values.  Returns the hosts that did not respond in time.
 
-        Each attempt is an operation of its own (a process of its own too); a host is asked until it answers.
+        A host is retried until it responds.  Each attempt is a new operation by a new process.
         """
-        end = time.monotonic() + deadline_s
+        deadline = time.monotonic() + deadline_s
         missing = list(self._hosts)
         while missing:
-            missing = [host for host in missing if time.monotonic() >= end or not self._read_all_of(host, end)]
-            if time.monotonic() >= end:
+            missing = [
+                host for host in missing if time.monotonic() >= deadline or not self._read_all_of(host, deadline)
+            ]
+            if time.monotonic() >= deadline:
                 break
             if missing:
                 time.sleep(RECONNECT_PAUSE_S)
         return missing
 
-    def _read_all_of(self, host: str, end: float) -> bool:
+    def _read_all_of(self, host: str, deadline: float) -> bool:
         try:
             client = self._session(host)
         except _NO_SESSION as error:
             LOG.info("%s: no session for a final read: %s", host, error)
             return False
         try:
-            left = max(0.1, end - time.monotonic())
-            turn = (self._new_process(), host)
-            return self._operation(turn, "read-all", None, lambda: ranges(client.read_all(left))) == "ok"
+            remaining_s = max(0.1, deadline - time.monotonic())
+            caller = (self._new_process(), host)
+            return self._operation(caller, "read-all", None, lambda: ranges(client.read_all(remaining_s))) == "ok"
         finally:
             client.close()
 
@@ -145,21 +146,21 @@ class Workload:
             self._next_value += 1
             return self._next_value - 1
 
-    def _operation(self, client: _Turn, f: str, value: object, call: Callable[[], object]) -> str:
-        """One operation, from invoke to its end; `call` gives the value of its `ok`.  Returns the type of the end."""
-        process, server = client
+    def _operation(self, caller: _Caller, f: str, value: object, call: Callable[[], object]) -> str:
+        """Record one operation, from `invoke` to its outcome, which is returned.  `call` gives the value of `ok`."""
+        process, server = caller
         self._history.append(process, "invoke", f, value, time=self._now(), server=server)
-        end: OpType = "ok"
+        outcome: OpType = "ok"
         error = None
         try:
             value = call()
         except ClientError as failure:
-            end = "fail" if isinstance(failure, OperationFailed) else "info"
+            outcome = "fail" if isinstance(failure, OperationFailed) else "info"
             error = str(failure)
-        self._history.append(process, end, f, value, time=self._now(), server=server, error=error)
+        self._history.append(process, outcome, f, value, time=self._now(), server=server, error=error)
         with self._lock:
-            self.counts[f][end] += 1
-        return end
+            self.counts[f][outcome] += 1
+        return outcome
 
     def _session(self, host: str) -> RegisterClient:
         return self._clients.connect(lambda port: self._connect(host, port), self._deadline_s)
@@ -184,8 +185,8 @@ class _RegisterWorker:
     def _run(self) -> None:
         try:
             self._work()
-        except Exception as error:  # a client that ends without a word would leave a run that looks calm
-            LOG.exception("%s has ended", self.thread.name)
+        except Exception as error:  # a client that died silently would make the run look healthy
+            LOG.exception("%s crashed", self.thread.name)
             self._workload.errors.append(f"{self.thread.name}: {describe_unexpected(error)}")
         finally:
             if self._client is not None:
@@ -196,7 +197,7 @@ class _RegisterWorker:
         due = time.monotonic() + self._random.uniform(0, workload._period_s)
         while not workload._stop.wait(max(0.0, due - time.monotonic())):
             if self._client is None:
-                self._client = self._find()
+                self._client = self._open_session()
                 if self._client is None or workload._stop.is_set():
                     return
             due = max(due + workload._period_s, time.monotonic())
@@ -208,23 +209,23 @@ class _RegisterWorker:
                 self._host_index += 1
 
     def _operate(self, client: RegisterClient) -> str:
-        workload, turn = self._workload, (self._process, self._host)
+        workload, caller = self._workload, (self._process, self._host)
         if self._random.random() < 0.5 and workload._next_value > 1:
             value = self._random.randint(max(1, workload._next_value - RECENT), workload._next_value - 1)
-            return workload._operation(turn, "read", [value, None], lambda: [value, client.read(value)])
+            return workload._operation(caller, "read", [value, None], lambda: [value, client.read(value)])
         value = workload._new_value()
 
         def create() -> int:
             client.write(value)
             return value
 
-        return workload._operation(turn, "create", value, create)
+        return workload._operation(caller, "create", value, create)
 
     @property
     def _host(self) -> str:
         return self._workload._hosts[self._host_index % len(self._workload._hosts)]
 
-    def _find(self) -> RegisterClient | None:
+    def _open_session(self) -> RegisterClient | None:
         """A session on some server, the current one first; None when the workload is to stop."""
         while not self._workload._stop.is_set():
             try:
@@ -238,10 +239,10 @@ class _RegisterWorker:
 
 def ranges(values: Iterable[int]) -> list[list[int]]:
     """Distinct integers as sorted inclusive ranges: {1, 2, 3, 7} is [[1, 3], [7, 7]]."""
-    found: list[list[int]] = []
+    result: list[list[int]] = []
     for value in sorted(set(values)):
-        if found and value == found[-1][1] + 1:
-            found[-1][1] = value
+        if result and value == result[-1][1] + 1:
+            result[-1][1] = value
         else:
-            found.append([value, value])
-    return found
+            result.append([value, value])
+    return result

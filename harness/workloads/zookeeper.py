@@ -1,17 +1,17 @@
 """A minimal, blocking ZooKeeper client over any socket-like object, and registers on top of it.
 
-The model.  A call ends in one of three ways (`harness.workloads.base`).  `OperationFailed`: either the request never left this
-process whole, or the server answered with an error code that says so.  `OutcomeUnknown`: the request left, and no answer that
-settles it came back in time; an answer that comes later would be taken for the answer of another request.
+The model.  A call raises `OperationFailed` if the request was never sent, or if the server's error code shows that it
+had no effect.  It raises `OutcomeUnknown` if the request was sent and no definite response arrived in time.  The
+session is then unusable, because a late response would be mistaken for that of another request.
 
-A register is a node: the value 7 is `/onethrone/0000000007`, which holds "7".
+A register is a znode: the value 7 is `/onethrone/0000000007`, which holds "7".
 
-Rules:
+The rules:
 
-1.  Nothing is ever sent twice.  There is no reconnection here: a client is one session over one connection.
-2.  Every call has a deadline, in seconds, after which it raises `OutcomeUnknown`, whatever trickles in meanwhile.
-3.  A request is out as soon as its first byte may be: an error while sending is `OutcomeUnknown`, since the bytes may have
-    arrived; only an error before that is `OperationFailed`.
+1.  Nothing is sent twice.  A client is one session over one connection, and never reconnects.
+2.  Every call has a deadline in seconds, after which it raises `OutcomeUnknown`, even if data keeps trickling in.
+3.  A request counts as sent from its first byte.  An error while sending is `OutcomeUnknown`, because the bytes may
+    have arrived.
 
 The wire format is jute (org.apache.zookeeper.proto): big-endian integers, length-prefixed strings, each packet with a
 32-bit length before it.  "Socket-like" means `sendall`, `recv`, `settimeout`, `shutdown` and `close`, as a `socket` and
@@ -93,11 +93,11 @@ class ZooKeeperClient(ClientSession):
     def connect(
         cls, connection: SocketLike, deadline_s: float = 5.0, session_timeout_ms: int = 10_000
     ) -> ZooKeeperClient:
-        """Open a session.  Takes ownership of `connection`; raises `OperationFailed` (no operation can have happened yet)."""
+        """Open a session.  Takes ownership of `connection`.  Raises `OperationFailed`."""
         client = cls(connection, deadline_s)
-        greeting = struct.pack(">iqiqi16s?", 0, 0, session_timeout_ms, 0, 16, bytes(16), False)
+        request = struct.pack(">iqiqi16s?", 0, 0, session_timeout_ms, 0, 16, bytes(16), False)
         try:
-            client._send(greeting, time.monotonic() + deadline_s)
+            client._send(request, time.monotonic() + deadline_s)
             reply = client._receive(time.monotonic() + deadline_s)
             if len(reply) < 20:
                 raise OutcomeUnknown(
@@ -133,7 +133,7 @@ class ZooKeeperClient(ClientSession):
                 return None
             raise
         if len(reply) < 36:
-            raise self._break(f"a stat of {len(reply)} bytes")
+            raise self._fail(f"a stat of {len(reply)} bytes")
         czxid, mzxid, _, _, version = struct.unpack_from(">qqqqi", reply)
         return ZnodeStat(czxid, mzxid, version)
 
@@ -142,16 +142,16 @@ class ZooKeeperClient(ClientSession):
         reply = self._call(GET_CHILDREN, _string(path) + b"\0", deadline_s)
         try:
             (count,) = struct.unpack_from(">i", reply)
-            names, at = [], 4
+            names, offset = [], 4
             for _ in range(count):
-                name, at = _read_buffer(reply, at)
+                name, offset = _read_buffer(reply, offset)
                 names.append(name.decode())
         except (struct.error, ValueError) as error:
-            raise self._break(f"a list of children that cannot be read: {error}") from None
+            raise self._fail(f"a list of children that cannot be read: {error}") from None
         return names
 
     def sync(self, path: str, deadline_s: float | None = None) -> None:
-        """Wait until this server has applied what the leader had committed when it was asked."""
+        """Wait until this server has applied what the leader had committed at the time of the call."""
         self._call(SYNC, _string(path), deadline_s)
 
     def ping(self, deadline_s: float | None = None) -> None:
@@ -159,8 +159,8 @@ class ZooKeeperClient(ClientSession):
         self._call(PING, b"", deadline_s, PING_XID)
 
     def close(self) -> None:
-        """End the session in good order if the server answers within a second, and hang up."""
-        if not self._broken:
+        """Close the session cleanly if the server responds within a second, and disconnect."""
+        if not self._closed_because:
             with contextlib.suppress(ClientError):  # without an answer the session expires by itself
                 self._call(CLOSE_SESSION, b"", 1.0)
         super().close()
@@ -185,12 +185,12 @@ class ZooKeeperClient(ClientSession):
         while True:
             reply = self._receive(deadline)
             if len(reply) < 16:
-                raise self._break(f"a reply of {len(reply)} bytes; a header has 16")
-            got, zxid, code = struct.unpack_from(">iqi", reply)
-            if got == xid:
+                raise self._fail(f"a reply of {len(reply)} bytes; a header has 16")
+            reply_xid, zxid, code = struct.unpack_from(">iqi", reply)
+            if reply_xid == xid:
                 break
-            if got not in (PING_XID, WATCH_XID):
-                raise self._break(f"a reply to request {got} while {xid} was open")
+            if reply_xid not in (PING_XID, WATCH_XID):
+                raise self._fail(f"a reply to request {reply_xid} while {xid} was open")
         if zxid > 0:
             self.last_zxid = zxid
         if code == OK:
@@ -198,43 +198,43 @@ class ZooKeeperClient(ClientSession):
         name = f"{_ERROR_NAMES.get(code, 'error')} ({code})"
         if code in _SURELY_NOT_DONE:
             raise OperationFailed(name, code)
-        raise self._break(name, code)
+        raise self._fail(name, code)
 
     def _send(self, packet: bytes, deadline: float) -> None:
         try:
             self._connection.settimeout(max(0.001, deadline - time.monotonic()))
             self._connection.sendall(struct.pack(">i", len(packet)) + packet)
         except (OSError, EOFError) as error:
-            raise self._break(f"sending: {describe_error(error)}") from None
+            raise self._fail(f"sending: {describe_error(error)}") from None
 
     def _receive(self, deadline: float) -> bytes:
-        (length,) = struct.unpack(">i", self._take(4, deadline))
+        (length,) = struct.unpack(">i", self._receive_exactly(4, deadline))
         if not 0 <= length <= REPLY_BYTES_MAX:
-            raise self._break(f"a packet of {length} bytes was announced")
-        return self._take(length, deadline)
+            raise self._fail(f"a packet of {length} bytes was announced")
+        return self._receive_exactly(length, deadline)
 
-    def _take(self, count: int, deadline: float) -> bytes:
+    def _receive_exactly(self, count: int, deadline: float) -> bytes:
         while len(self._buffer) < count:
-            left = deadline - time.monotonic()
-            if left <= 0:
-                raise self._break("no answer in time")
+            remaining_s = deadline - time.monotonic()
+            if remaining_s <= 0:
+                raise self._fail("no answer in time")
             try:
-                self._connection.settimeout(left)
+                self._connection.settimeout(remaining_s)
                 data = self._connection.recv(65536)
             except (OSError, EOFError) as error:
-                raise self._break(f"waiting for the answer: {describe_error(error)}") from None
+                raise self._fail(f"waiting for the answer: {describe_error(error)}") from None
             if not data:
-                raise self._break("the server closed the connection")
+                raise self._fail("the server closed the connection")
             self._buffer += data
-        taken = bytes(self._buffer[:count])
+        packet = bytes(self._buffer[:count])
         del self._buffer[:count]
-        return taken
+        return packet
 
     def _one_buffer(self, reply: bytes) -> bytes:
         try:
             return _read_buffer(reply, 0)[0]
         except (struct.error, ValueError) as error:
-            raise self._break(f"an answer that cannot be read: {error}") from None
+            raise self._fail(f"an answer that cannot be read: {error}") from None
 
 
 def four_letter_word(connection: SocketLike, word: str, deadline_s: float = 5.0) -> str:
@@ -243,22 +243,22 @@ def four_letter_word(connection: SocketLike, word: str, deadline_s: float = 5.0)
     Raises `OperationFailed` when the answer does not end in time, or the connection is lost.
     """
     deadline = time.monotonic() + deadline_s
-    answer = bytearray()
+    response = bytearray()
     try:
         connection.settimeout(deadline_s)
         connection.sendall(word.encode("ascii"))
         while True:
-            left = deadline - time.monotonic()
-            if left <= 0 or len(answer) > FOUR_LETTER_BYTES_MAX:
-                raise OperationFailed(f"{word}: no end of the answer after {deadline_s} s and {len(answer)} bytes")
-            connection.settimeout(left)
+            remaining_s = deadline - time.monotonic()
+            if remaining_s <= 0 or len(response) > FOUR_LETTER_BYTES_MAX:
+                raise OperationFailed(f"{word}: no end of the answer after {deadline_s} s and {len(response)} bytes")
+            connection.settimeout(remaining_s)
             data = connection.recv(65536)
             if not data:
-                return answer.decode("utf-8", "replace")
-            answer += data
+                return response.decode("utf-8", "replace")
+            response += data
     except (OSError, EOFError) as error:
-        if answer.endswith((b"\n", b"imok")):  # ZooKeeper closes at once after its answer, now and then with a reset
-            return answer.decode("utf-8", "replace")
+        if response.endswith((b"\n", b"imok")):  # ZooKeeper closes at once after its answer, now and then with a reset
+            return response.decode("utf-8", "replace")
         raise OperationFailed(f"{word}: {describe_error(error)}") from None
     finally:
         disconnect(connection)
@@ -272,13 +272,13 @@ def _buffer(data: bytes) -> bytes:
     return struct.pack(">i", len(data)) + data
 
 
-def _read_buffer(reply: bytes, at: int) -> tuple[bytes, int]:
-    (length,) = struct.unpack_from(">i", reply, at)
+def _read_buffer(reply: bytes, offset: int) -> tuple[bytes, int]:
+    (length,) = struct.unpack_from(">i", reply, offset)
     if length == -1:
-        return b"", at + 4
-    if length < 0 or at + 4 + length > len(reply):
-        raise ValueError(f"a buffer of {length} bytes at {at} in a reply of {len(reply)}")
-    return reply[at + 4 : at + 4 + length], at + 4 + length
+        return b"", offset + 4
+    if length < 0 or offset + 4 + length > len(reply):
+        raise ValueError(f"a buffer of {length} bytes at {offset} in a reply of {len(reply)}")
+    return reply[offset + 4 : offset + 4 + length], offset + 4 + length
 
 
 # ---- registers -------------------------------------------------------------------------------------------------------
@@ -293,18 +293,18 @@ def path_of(value: int) -> str:
 
 
 class ZooKeeperClients:
-    """See `harness.workloads.base.Clients`."""
+    """Implements `Clients`."""
 
     def __init__(self, port: int) -> None:
         self._port = port
-        self._root_made = False
+        self._root_created = False
 
     def connect(self, connect: Connect, deadline_s: float) -> ZooKeeperRegisters:
         client = ZooKeeperClient.connect(connect(self._port), deadline_s)
         try:
-            if not self._root_made:
-                _make_root(client)
-                self._root_made = True
+            if not self._root_created:
+                _create_root(client)
+                self._root_created = True
         except BaseException:
             client.abort()
             raise
@@ -312,7 +312,7 @@ class ZooKeeperClients:
 
 
 class ZooKeeperRegisters:
-    """See `harness.workloads.base.RegisterClient`."""
+    """Implements `RegisterClient`."""
 
     def __init__(self, client: ZooKeeperClient) -> None:
         self._client = client
@@ -349,7 +349,7 @@ class ZooKeeperRegisters:
         self._client.abort()
 
 
-def _make_root(client: ZooKeeperClient) -> None:
+def _create_root(client: ZooKeeperClient) -> None:
     try:
         client.create(ROOT, b"")
     except OperationFailed as error:

@@ -151,15 +151,15 @@ ready = "true"
 ports = [7000]
 detect_s = 1.5
 [peers]
-each = "{id}={address}"
-between = ","
-[ask]
+format = "{id}={address}"
+separator = ","
+[poll]
 command = "true"
 every_s = 0.5
-[says]
+[patterns]
 leads = '{id} leads (?P<epoch>\S+)'
 follows = ['follows (?P<leader>\w+)']
-looks = 'looks'
+no_leader = 'looks'
 [clients]
 write = "true {value}"
 read = "true"

@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems.base import (
+from onethrone.systems import (
     Command,
     Ensemble,
     HostTime,
@@ -31,7 +31,7 @@ SERVER = Path(__file__).with_name("claimant_server.py")
 class ClaimantSettings(msgspec.Struct, frozen=True):
     port: Annotated[int, Meta(gt=0, le=65_535)] = 7000
     votes: Annotated[int, Meta(ge=0, le=50)] = 0
-    """With how many a server leads; 0 is a majority."""
+    """The number of votes that make a leader.  0 means a majority."""
 
 
 class Claimant:
@@ -49,7 +49,7 @@ class Claimant:
                 PromiseClaim("convergence", "within", 6.0, "five times the longest silence"),
                 PromiseClaim("stepping-down", "within", 2.5, "the silence, a beat, and two seconds for a busy host"),
                 PromiseClaim("evidence", "reported", why="it does not name its voters"),
-                PromiseClaim("epochs", "reported", why="it does not say what is on its disk"),
+                PromiseClaim("epochs", "reported", why="it does not report what is on its disk"),
             ),
             detect_s=1.2,
             epoch_word="term",
@@ -66,7 +66,7 @@ class Claimant:
         return None
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "its events are dated by the clock that would be bent"}
+        return {"clock": "its events are dated by the clock that would be skewed"}
 
     def lifecycle(self) -> Claimant:
         return self
@@ -79,10 +79,10 @@ class Claimant:
 
     def command(self, host: str) -> Command:
         directory = self._nodes[host].directory
-        peers = [f"{self.identity(name)}={place.address}" for name, place in self._nodes.items()]
+        peers = [f"{self.identity(name)}={node.address}" for name, node in self._nodes.items()]
         votes = self._settings.votes or len(peers) // 2 + 1
-        words = (self.identity(host), str(self._settings.port), str(votes), *peers)
-        return Command(("python3", f"{directory}/{SERVER.name}", *words), directory, f"{directory}/server.log")
+        arguments = (self.identity(host), str(self._settings.port), str(votes), *peers)
+        return Command(("python3", f"{directory}/{SERVER.name}", *arguments), directory, f"{directory}/server.log")
 
 
 class Event(msgspec.Struct):

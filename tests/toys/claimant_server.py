@@ -2,7 +2,7 @@
 
     python3 claimant_server.py NAME PORT VOTES NAME=ADDRESS...
 
-It asks for votes after a random silence, leads while a majority answers its beats, and writes what it is to
+It asks for votes after a random silence, leads while a majority answers its beats, and writes its state to
 events.jsonl beside itself.  VOTES is how many votes it leads with: fewer than a majority are a bug.
 """
 
@@ -30,19 +30,19 @@ class ClaimantServer:
         self.role = "LOOKING"
         self.leader: str | None = None
         self.votes: set[str] = set()
-        self.heard: dict[str, float] = {}
-        self.asked_at = time.monotonic()
-        self.patience = self.draw()
-        self.said: dict[str, Any] = {}
+        self.last_response: dict[str, float] = {}
+        self.timer_started = time.monotonic()
+        self.timeout_s = self.random_timeout_s()
+        self.reported: dict[str, Any] = {}
 
-    def draw(self) -> float:
+    def random_timeout_s(self) -> float:
         return random.uniform(SILENCE_S, 2 * SILENCE_S)
 
     def load(self) -> list[Any]:
         try:
             with open(os.path.join(self.folder, "vote.json")) as file:
-                found: list[Any] = json.load(file)
-                return found
+                state: list[Any] = json.load(file)
+                return state
         except FileNotFoundError:
             return [0, None]
 
@@ -59,15 +59,15 @@ class ClaimantServer:
         with open(os.path.join(self.folder, "events.jsonl"), "a") as file:
             file.write(json.dumps({"at": time.monotonic_ns(), **event}) + "\n")
 
-    def say(self) -> None:
-        said = {"role": self.role, "term": self.term, "leader": self.leader}
-        if said != self.said:
-            self.said = said
-            self.write(**said)
+    def report_state(self) -> None:
+        state = {"role": self.role, "term": self.term, "leader": self.leader}
+        if state != self.reported:
+            self.reported = state
+            self.write(**state)
 
     def send(self, to: str, kind: str, term: int) -> None:
         text = json.dumps({"from": self.name, "kind": kind, "term": term})
-        with contextlib.suppress(OSError):  # the sender may be told of a cut link
+        with contextlib.suppress(OSError):  # the sender may get an error on a cut link
             self.socket.sendto(text.encode(), (self.peers[to], self.port))
 
     def send_all(self, kind: str) -> None:
@@ -75,19 +75,19 @@ class ClaimantServer:
             if peer != self.name:
                 self.send(peer, kind, self.term)
 
-    def look(self, now: float) -> None:
+    def drop_leader(self, now: float) -> None:
         self.role, self.leader, self.votes = "LOOKING", None, set()
-        self.asked_at, self.patience = now, self.draw()
+        self.timer_started, self.timeout_s = now, self.random_timeout_s()
 
     def tick(self, now: float) -> None:
         if self.role == "LEADING":
-            near = [peer for peer, at in self.heard.items() if now - at <= SILENCE_S]
-            if 1 + len(near) < self.votes_needed:
-                self.look(now)
+            reachable = [peer for peer, at in self.last_response.items() if now - at <= SILENCE_S]
+            if 1 + len(reachable) < self.votes_needed:
+                self.drop_leader(now)
             else:
                 self.send_all("beat")
-        elif now - self.asked_at > self.patience:
-            self.look(now)
+        elif now - self.timer_started > self.timeout_s:
+            self.drop_leader(now)
             self.store(self.term + 1, self.name)
             self.send_all("ask")
             self.count(self.name, now)
@@ -96,26 +96,26 @@ class ClaimantServer:
         self.votes.add(voter)
         if len(self.votes) >= self.votes_needed:
             self.role, self.leader = "LEADING", self.name
-            self.heard = dict.fromkeys(self.votes - {self.name}, now)
+            self.last_response = dict.fromkeys(self.votes - {self.name}, now)
 
     def receive(self, message: dict[str, Any], now: float) -> None:
         peer, kind, term = message["from"], message["kind"], message["term"]
         if term > self.term:
             self.store(term, None)
-            self.look(now)
+            self.drop_leader(now)
         if term < self.term:
             return
         if kind == "ask" and self.vote in (None, peer):
             self.store(term, peer)
-            self.asked_at = now
+            self.timer_started = now
             self.send(peer, "grant", term)
         elif kind == "beat" and peer != self.leader and self.role == "LEADING":
             pass  # another leader of our term: the bug
         elif kind == "beat":
-            self.role, self.leader, self.asked_at = "FOLLOWING", peer, now
+            self.role, self.leader, self.timer_started = "FOLLOWING", peer, now
             self.send(peer, "answer", term)
         elif kind == "answer":
-            self.heard[peer] = now
+            self.last_response[peer] = now
         elif kind == "grant" and self.role == "LOOKING":
             self.count(peer, now)
 
@@ -123,7 +123,7 @@ class ClaimantServer:
         self.write(started=os.getpid())
         due = time.monotonic()
         while True:
-            self.say()
+            self.report_state()
             now = time.monotonic()
             if now >= due:
                 self.tick(now)
@@ -139,5 +139,5 @@ class ClaimantServer:
 
 if __name__ == "__main__":
     ClaimantServer(
-        sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), dict(word.split("=") for word in sys.argv[4:])
+        sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), dict(argument.split("=") for argument in sys.argv[4:])
     ).run()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from onethrone.harness.systems.base import Command
+from onethrone.systems import Command
 from tests.toys.claimant import Claimant
 
 

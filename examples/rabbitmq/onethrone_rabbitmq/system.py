@@ -1,16 +1,16 @@
 """RabbitMQ's quorum queues as the system under test, as Debian 12 has them: 3.10.8.
 
 The model.  Each quorum queue elects a leader with Raft.  The servers find each other by their addresses, so hosts need
-no names.  When all of them run, a run makes its queues, and each server takes part in each.
+no names.  When all of them run, the run creates its queues, and each server takes part in each.
 
 What it claims.  Raft grants a term to at most one leader, always, and a vote that is given stays.  A leader that was
 killed is missed at once, one that is cut off or paused after some seconds.
 
-What it may not be accused of:
+What must not count as a violation:
 
-*   **A leader without a majority leads on** until it hears of a later term: RabbitMQ 3.10 does not promise otherwise.
-*   **A server that starts waits for the others**, since it was not the last one that ran.  Until then it says nothing
-    of its queues, and takes no part in them.
+*   **A leader without a majority keeps leading** until it sees a later term.  RabbitMQ 3.10 promises no more.
+*   **A server that starts waits for the others**, since it was not the last one that ran.  Until then it logs nothing
+    about its queues, and takes no part in them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems.base import Command, Ensemble, EventLines, Profile, PromiseClaim, ServerPort
+from onethrone.systems import Command, Ensemble, EventLines, Profile, PromiseClaim, ServerPort
 from onethrone_rabbitmq.log import LOG, RabbitLog
 
 PROGRAMS = "/usr/lib/rabbitmq/bin"
@@ -30,7 +30,7 @@ EPMD_PORT = 4369
 PEER_PORT = 25672
 CLIENT_PORT = 5672
 BOOT_S = 25.0
-"""Half of it is time of the processor, for which the servers compete where they share a machine."""
+"""Half of it is CPU time, for which the servers compete where they share a machine."""
 
 EVENT_LINES: dict[str, EventLines] = {
     "looking": ((": election called for in term ",),),
@@ -46,9 +46,9 @@ done
 exec "$0"
 """
 """The Erlang runtime would start epmd, its register of names, as a daemon, which outlives it.  Here epmd is the
-server's child.  It ends with the server, and not before: a server that misses its epmd starts another one."""
+server's child.  It exits with the server, and not before: a server that misses its epmd starts another one."""
 
-_MAKE_QUEUES = """\
+_CREATE_QUEUES = """\
 until grep -q 'Server startup complete' {log}; do sleep 0.2; done
 exec {programs}/rabbitmqctl --longnames --node {node} --timeout 600 eval '
     Wait = fun Again() ->
@@ -61,7 +61,7 @@ exec {programs}/rabbitmqctl --longnames --node {node} --timeout 600 eval '
         true, false, Arguments, none, <<"onethrone">>) || Number <- lists:seq(1, {queues})],
     ok.'
 """
-"""A server counts as running while it still joins the others.  A queue that is made then may leave it out for good."""
+"""A server counts as running while it still joins the others.  A queue created then may leave it out permanently."""
 
 
 class RabbitSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,7 +73,7 @@ class RabbitSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RabbitMQ:
-    """See `harness.systems.base.System`, and `Life` there."""
+    """Implements `System` and `Lifecycle`."""
 
     Settings = RabbitSettings
 
@@ -88,7 +88,7 @@ class RabbitMQ:
             (
                 PromiseClaim("convergence", "within", 2 * tick_s + 10, "2 * net_ticktime + 10 s"),
                 PromiseClaim(
-                    "stepping-down", "reported", tick_s, why="a leader leads on until it hears of a later term"
+                    "stepping-down", "reported", tick_s, why="a leader keeps leading until it sees a later term"
                 ),
                 PromiseClaim("evidence", "reported", why="a leader counts its voters, and does not name them"),
                 PromiseClaim(
@@ -120,11 +120,11 @@ class RabbitMQ:
         return {}
 
     def with_one_group(self) -> RabbitSettings:
-        """See `harness.systems.base.SupportsSingleGroup`."""
+        """Implements `SupportsSingleGroup`."""
         return msgspec.structs.replace(self._settings, queues=1)
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.SupportsTriggers`."""
+        """Implements `SupportsTriggers`."""
         return EVENT_LINES
 
     def lifecycle(self) -> RabbitMQ:
@@ -138,8 +138,8 @@ class RabbitMQ:
 
     def files(self, host: str) -> dict[str, bytes]:
         nodes = [
-            f"cluster_formation.classic_config.nodes.{place.sid} = {self.identity(name)}\n"
-            for name, place in self._nodes.items()
+            f"cluster_formation.classic_config.nodes.{node.sid} = {self.identity(name)}\n"
+            for name, node in self._nodes.items()
         ]
         conf = f"""\
 listeners.tcp.local = 127.0.0.1:{CLIENT_PORT}
@@ -159,8 +159,8 @@ cluster_formation.discovery_retry_interval = 100
         return Command(argv, directory, f"{directory}/{LOG}", self._environment(host) | {"ERL_AFLAGS": unicode})
 
     def prepare(self, host: str) -> Sequence[str]:
-        """See `harness.systems.base.SupportsPrepare`."""
-        script = _MAKE_QUEUES.format(
+        """Implements `SupportsPrepare`."""
+        script = _CREATE_QUEUES.format(
             log=f"{self._nodes[host].directory}/{LOG}",
             programs=PROGRAMS,
             node=self.identity(host),
@@ -171,7 +171,7 @@ cluster_formation.discovery_retry_interval = 100
         return ("env", *environment, "timeout", "600", "sh", "-c", script)
 
     def _environment(self, host: str) -> dict[str, str]:
-        """For the server, and for the commands that ask it."""
+        """For the server, and for the commands that query it."""
         directory = self._nodes[host].directory
         return {
             "HOME": directory,

@@ -2,8 +2,8 @@
 
 What it claims.  Raft grants a term to at most one leader, always.  Its elections are randomised: a server campaigns
 after 1 to 2 election time-outs of silence, and two that campaign together may split the vote.  Four such rounds in a
-row have a chance of less than one in a thousand, so the bound of `convergence` is the two time-outs in which a leader
-is missed, and four rounds of two.  A leader without a quorum notices it within two time-outs (etcd's CheckQuorum).
+row have a probability of less than one in a thousand, so the bound of `convergence` is the two time-outs in which a
+leader is missed, and four rounds of two.  A leader without a quorum notices within two time-outs (etcd's CheckQuorum).
 
 Without pre-vote, which is on by default only from 3.5, a server that was cut off comes back with a higher term and
 deposes a healthy leader.  That is one more election, and breaks no promise.
@@ -24,6 +24,7 @@ from onethrone.harness.systems.base import (
     EventLines,
     HostTime,
     Node,
+    Port,
     Profile,
     PromiseClaim,
     ServerPort,
@@ -34,7 +35,7 @@ from onethrone.harness.workloads.base import Connect
 from onethrone.harness.workloads.etcd import EtcdClients, EtcdRegisters
 
 TOKEN = "onethrone"
-"""Part of what the ids of the members are made of."""
+"""The cluster token, from which etcd derives the ids of its members."""
 
 BOOT_BOUND_S = 30.0
 """It reads its whole write-ahead log first, from a disk that a fault may have made slow."""
@@ -59,8 +60,6 @@ if answer.status != 200 and "not leader" not in text:
 print(text)
 """
 
-Port = Annotated[int, Meta(gt=0, le=65_535)]
-
 
 class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The settings of every server, with etcd's meanings and defaults."""
@@ -73,17 +72,17 @@ class EtcdSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     client_port: Port = 2379
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.SupportsValidation`."""
-        found = []
+        """Implements `SupportsValidation`."""
+        problems = []
         if self.election_ms < 5 * self.heartbeat_ms:
-            found.append("election_ms is less than 5 * heartbeat_ms, which etcd refuses")
+            problems.append("election_ms is less than 5 * heartbeat_ms, which etcd refuses")
         if self.peer_port == self.client_port:
-            found.append("client_port is the same as peer_port")
-        return found
+            problems.append("client_port is the same as peer_port")
+        return problems
 
 
 class Etcd:
-    """See `harness.systems.base.System`, and `Life` there."""
+    """Implements `System` and `Lifecycle`."""
 
     Settings = EtcdSettings
 
@@ -93,7 +92,7 @@ class Etcd:
 
     def profile(self) -> Profile:
         election_s = self._settings.election_ms / 1000
-        no_zab = "etcd's log does not say it"
+        not_logged = "etcd does not log the data that it needs"
         return Profile(
             "etcd",
             (
@@ -101,8 +100,8 @@ class Etcd:
                     "convergence", "within", 10 * election_s + 1, "2 election time-outs, 4 rounds of 2 more, and 1 s"
                 ),
                 PromiseClaim("stepping-down", "within", 2 * election_s + 1, "2 election time-outs + 1 s"),
-                PromiseClaim("evidence", "reported", why=no_zab),
-                PromiseClaim("leader-history", "reported", why=no_zab),
+                PromiseClaim("evidence", "reported", why=not_logged),
+                PromiseClaim("leader-history", "reported", why=not_logged),
             ),
             detect_s=2 * election_s,
             epoch_word="term",
@@ -114,9 +113,9 @@ class Etcd:
         )
 
     def identity(self, host: str) -> str:
-        """The member's id: a hash of its URL and the cluster's token, as etcd makes it for the first members."""
-        made_of = f"{self._peer_url(self._nodes[host])}{TOKEN}".encode()
-        return f"{int.from_bytes(hashlib.sha1(made_of).digest()[:8]):x}"
+        """The member's id: a hash of its URL and the cluster's token, as etcd computes it for the initial members."""
+        seed = f"{self._peer_url(self._nodes[host])}{TOKEN}".encode()
+        return f"{int.from_bytes(hashlib.sha1(seed).digest()[:8]):x}"
 
     def log_parser(self, host: str) -> EtcdLog:
         return EtcdLog()
@@ -125,18 +124,18 @@ class Etcd:
         return EtcdClients(self._settings.client_port)
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
-        """See `harness.systems.base.SupportsStatus`.  The answer's term is left out: it may be that of another leader."""
-        answer = EtcdRegisters(connect(self._settings.client_port), deadline_s).status()
-        own, leader = int(answer["header"]["member_id"]), int(answer.get("leader", 0))
+        """Implements `SupportsStatus`.  The term is left out, because it may belong to another leader."""
+        status = EtcdRegisters(connect(self._settings.client_port), deadline_s).status()
+        own, leader = int(status["header"]["member_id"]), int(status.get("leader", 0))
         if not leader:
             return [StateReport(HostTime(), "LOOKING")]
         return [StateReport(HostTime(), "LEADING" if leader == own else "FOLLOWING", f"{leader:x}")]
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "a Go program reads the clock without the C library, so it cannot be bent for etcd alone"}
+        return {"clock": "a Go program reads the clock without the C library, so it cannot be skewed for etcd alone"}
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.SupportsTriggers`."""
+        """Implements `SupportsTriggers`."""
         return EVENT_LINES
 
     def lifecycle(self) -> Etcd:
@@ -152,19 +151,19 @@ class Etcd:
         return {}
 
     def step_down(self, host: str) -> list[str]:
-        """etcd wants to know the successor: it is the next server.  A leader that cannot reach it keeps the lead."""
+        """etcd needs a successor, so we name the next server.  A leader that cannot reach it keeps the lead."""
         hosts = list(self._nodes)
         successor = self.identity(hosts[(hosts.index(host) + 1) % len(hosts)])
         return ["python3", "-c", _TRANSFER, self._client_address(self._nodes[host]), str(int(successor, 16))]
 
     def command(self, host: str) -> Command:
-        place, settings = self._nodes[host], self._settings
-        client_url = f"http://{self._client_address(place)}"
+        node, settings = self._nodes[host], self._settings
+        client_url = f"http://{self._client_address(node)}"
         options = {
             "name": host,
-            "data-dir": f"{place.directory}/data",
-            "listen-peer-urls": self._peer_url(place),
-            "initial-advertise-peer-urls": self._peer_url(place),
+            "data-dir": f"{node.directory}/data",
+            "listen-peer-urls": self._peer_url(node),
+            "initial-advertise-peer-urls": self._peer_url(node),
             "listen-client-urls": client_url,
             "advertise-client-urls": client_url,
             "initial-cluster": ",".join(f"{name}={self._peer_url(other)}" for name, other in self._nodes.items()),
@@ -176,13 +175,10 @@ class Etcd:
             "log-outputs": "stderr",
         }
         argv = ("etcd", *(f"--{name}={value}" for name, value in options.items()))
-        return Command(argv, place.directory, f"{place.directory}/{LOG}")
+        return Command(argv, node.directory, f"{node.directory}/{LOG}")
 
-    def _client_address(self, place: Node) -> str:
-        """Where several servers share a host's ports, each is on a loopback address of its own."""
-        address = place.address if place.address.startswith("127.") else "127.0.0.1"
-        return f"{address}:{self._settings.client_port}"
+    def _client_address(self, node: Node) -> str:
+        return f"{node.client_address}:{self._settings.client_port}"
 
-    def _peer_url(self, place: Node) -> str:
-        address = f"[{place.address}]" if ":" in place.address else place.address or place.host
-        return f"http://{address}:{self._settings.peer_port}"
+    def _peer_url(self, node: Node) -> str:
+        return f"http://{node.peer_address}:{self._settings.peer_port}"

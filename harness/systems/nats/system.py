@@ -1,24 +1,24 @@
 """NATS JetStream as the system under test: any release that PyPI has, or Debian's 2.9.10.
 
 The model.  JetStream elects with Raft.  The servers of a cluster are one group (`_meta_`), and each stream is another.
-An election takes 4 to 9 s, which no setting changes, so a run makes many streams to see many elections.
+An election takes 4 to 9 s, which no setting changes, so a run creates many streams to see many elections.
 
 What it claims.  A follower misses its leader after at most 9 s.  Two that campaign together may split the vote, which
 costs as much again.  With many groups it happens twice in a row now and then, so the bound of `convergence` is three
 elections.
 
-What it may not be accused of:
+What must not count as a violation:
 
-*   **A leader that is cut off says that it leads for 12 to 17 s more.**  It looks every 10 s whether it has heard from
+*   **A leader that is cut off reports that it leads for 12 to 17 s more.**  It checks every 10 s whether it has reached
     a quorum in the last 10 s, so the bound of `stepping-down` is twice that.  Another server leads a later term
-    meanwhile, which is no second leader of one term.
+    meanwhile, which does not make two leaders of one term.
 *   **A server that was cut off deposes a healthy leader when it is back**, since its term is higher.  That is one more
     election.
-*   **Up to 2.12.5 the old vote is carried into the new term** for a moment.  `harness.systems.nats.vote_files` tells
-    such a vote from one that was given.
+*   **Up to 2.12.5 the old vote is carried into the new term** for a moment.  `harness.systems.nats.vote_files`
+    distinguishes such a vote from a real one.
 
-Each server has a witness beside its log, which hears what leaders send (`harness.systems.nats.tap`).  What only that
-witness saw is counted and shown, and judges nothing: nobody knows when it was.
+Each server has a witness beside its log, which taps what leaders send (`harness.systems.nats.tap`).  What only that
+witness saw is counted and shown, but not judged, because it has no timestamp.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from onethrone.harness.systems.base import (
     Ensemble,
     EventLines,
     HostTime,
-    Node,
+    Port,
     Profile,
     PromiseClaim,
     ReportedError,
@@ -62,12 +62,12 @@ ELECTION_S = 9.0
 ELECTION_MIN_S = 4.0
 """Minimum of that time."""
 BOOT_BOUND_S = 120.0
-"""A server reports on its streams only once it has heard from the cluster's leader.  That may take the longest fault of
+"""A server reports on its streams only once it has reached the cluster's leader.  That may take the longest fault of
 a storm, which is a minute, and then three elections."""
 QUORUM_S = 10.0
-"""Between two looks of a leader at its quorum, and also the silence after which a follower counts as lost."""
+"""Seconds between a leader's checks of its quorum, and also the silence after which a follower counts as lost."""
 PING_S = 2.0
-"""Between two pings.  After two without an answer, servers connect anew.  By default they keep a connection that was
+"""Seconds between pings.  After two without a response, servers reconnect.  By default they keep a connection that was
 cut for minutes, and it comes back only when TCP tries again, up to half a minute after the network has."""
 
 EVENT_LINES: dict[str, EventLines] = {
@@ -77,13 +77,11 @@ EVENT_LINES: dict[str, EventLines] = {
 }
 
 SECOND_LEADER = "second leader in a term on the wire"
-"""How a term is counted in which several servers sent messages as leaders."""
+"""The error signature of a term in which several servers sent messages as leaders."""
 _START = 'conf=$1; shift; "$@" & exec "$0" -D -c "$conf"'
-"""Of the server, with the tap as its child: signals reach both, so neither is left behind."""
+"""Starts the server with the tap as its child: signals reach both, so neither is left behind."""
 
 _DIGITS = string.digits + string.ascii_uppercase + string.ascii_lowercase
-
-Port = Annotated[int, Meta(gt=0, le=65_535)]
 
 
 class NatsSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -93,17 +91,17 @@ class NatsSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A release that PyPI has, or that of the server that is installed on the controller."""
     streams: Annotated[int, Meta(gt=0, le=500)] = 24
     replicas: Annotated[int, Meta(ge=3, le=5)] = 3
-    """Of each stream.  There have to be as many hosts."""
+    """Replicas of each stream.  The run needs at least as many hosts."""
     peer_port: Port = 6222
     client_port: Port = 4222
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.SupportsValidation`."""
+        """Implements `SupportsValidation`."""
         return ["client_port is the same as peer_port"] if self.peer_port == self.client_port else []
 
 
 class Nats:
-    """See `harness.systems.base.System`, and `Life` there."""
+    """Implements `System` and `Lifecycle`."""
 
     Settings = NatsSettings
 
@@ -113,7 +111,7 @@ class Nats:
         if 0 < len(ensemble.nodes) < settings.replicas:
             raise UsageError(f"{settings.replicas} replicas of a stream need as many hosts, not {len(ensemble.nodes)}")
         self._sha256 = release.sha256(settings.version)
-        self._files = {host: vote_files.VoteFiles(self.identity(host)) for host in ensemble.nodes}
+        self._vote_files = {host: vote_files.VoteFiles(self.identity(host)) for host in ensemble.nodes}
 
     def profile(self) -> Profile:
         settings = self._settings
@@ -148,37 +146,37 @@ class Nats:
         return "".join(_DIGITS[byte % 62] for byte in hashlib.sha256(host.encode()).digest()[:8])
 
     def log_parser(self, host: str) -> NatsLog:
-        return NatsLog({self.identity(name): place.sid for name, place in self._nodes.items()})
+        return NatsLog({self.identity(name): node.sid for name, node in self._nodes.items()})
 
     def clients(self) -> NatsClients:
         return NatsClients(self._settings.client_port, self._settings.streams)
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> Iterator[StateReport]:
-        """See `harness.systems.base.SupportsStatus`.  Releases that do not name a stream's group answer only for `META`."""
+        """Implements `SupportsStatus`.  Releases that do not name a stream's group answer only for `META`."""
         session = NatsSession(connect(self._settings.client_port), SYSTEM_USER, deadline_s)
-        answer = on_host.jetstream_status(session, deadline_s)
-        accounts = answer.get("account_details", ())
+        status = on_host.jetstream_status(session, deadline_s)
+        accounts = status.get("account_details", ())
         streams = [stream for account in accounts for stream in account.get("stream_detail", ())]
         clusters = {stream.get("stream_raft_group"): stream.get("cluster") for stream in streams}
-        for group, cluster in (clusters | {META: answer.get("meta_cluster")}).items():
+        for group, cluster in (clusters | {META: status.get("meta_cluster")}).items():
             if group and cluster is not None:
                 leader = cluster.get("leader")
                 role: Role = "LOOKING" if not leader else "LEADING" if leader == host else "FOLLOWING"
                 yield StateReport(HostTime(), role, self.identity(leader) if leader else None, group=group)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "a Go program reads the clock without the C library, so it cannot be bent for NATS alone"}
+        return {"clock": "a Go program reads the clock without the C library, so it cannot be skewed for NATS alone"}
 
     def releases(self) -> tuple[str, ...]:
-        """See `harness.systems.base.Versioned`."""
-        return (release.DEBIANS, *pypi.releases(release.PROJECT))
+        """Implements `Versioned`."""
+        return (release.DEBIAN_VERSION, *pypi.list_releases(release.PROJECT))
 
     def with_one_group(self) -> NatsSettings:
-        """See `harness.systems.base.SupportsSingleGroup`."""
+        """Implements `SupportsSingleGroup`."""
         return msgspec.structs.replace(self._settings, streams=1)
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.SupportsTriggers`."""
+        """Implements `SupportsTriggers`."""
         return EVENT_LINES
 
     def lifecycle(self) -> Nats:
@@ -197,13 +195,13 @@ class Nats:
 
     def command(self, host: str) -> Command:
         directory = self._nodes[host].directory
-        beside = (*self._module(host, tap), tap.FOLDER)
-        argv = ("sh", "-c", _START, f"{directory}/nats-server", f"{directory}/nats.conf", *beside)
+        tap_argv = (*self._module(host, tap), tap.FOLDER)
+        argv = ("sh", "-c", _START, f"{directory}/nats-server", f"{directory}/nats.conf", *tap_argv)
         # With more threads than processors to spare, a busy machine would make it elect for no other reason.
         return Command(argv, directory, f"{directory}/{LOG}", {"GOMAXPROCS": "1", "TZ": "UTC"})
 
     def inspection_dir(self, host: str) -> str:
-        """See `harness.systems.base.SupportsInspection`."""
+        """Implements `SupportsInspection`."""
         return tap.FOLDER
 
     def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
@@ -216,47 +214,47 @@ class Nats:
                 yield names[0], ReportedError(None, SECOND_LEADER, line)
 
     def prepare(self, host: str) -> Sequence[str]:
-        """See `harness.systems.base.SupportsPrepare`."""
+        """Implements `SupportsPrepare`."""
         return self._on_host(host, "streams", str(self._settings.streams), str(self._settings.replicas))
 
     def step_down(self, host: str) -> Sequence[str]:
-        """See `harness.systems.base.SupportsStepDown`."""
+        """Implements `SupportsStepDown`."""
         return self._on_host(host, "step-down")
 
     def state_files(self, host: str) -> tuple[str, ...]:
         return (f"{self.data_dir(host)}/{vote_files.FOLDER}/*/{vote_files.NAME}",)
 
     def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        return self._files[host].left(files)
+        return self._vote_files[host].after_exit(files)
 
     def parse_changed_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        """See `harness.systems.base.SupportsLiveStoredState`."""
-        return self._files[host].changed(files)
+        """Implements `SupportsLiveStoredState`."""
+        return self._vote_files[host].changed(files)
 
-    def _on_host(self, host: str, *words: str) -> Sequence[str]:
-        return (*self._module(host, on_host), *words)
+    def _on_host(self, host: str, *arguments: str) -> Sequence[str]:
+        return (*self._module(host, on_host), *arguments)
 
     def _module(self, host: str, module: ModuleType) -> Sequence[str]:
         """The command that runs a module of ours on the host, with the address of the server there."""
-        place = self._nodes[host]
-        client = f"{_client_address(place)}:{self._settings.client_port}"
-        return ("env", f"PYTHONPATH={place.directory}", "python3", "-B", "-m", module.__name__, client)
+        node = self._nodes[host]
+        client = f"{node.client_address}:{self._settings.client_port}"
+        return ("env", f"PYTHONPATH={node.directory}", "python3", "-B", "-m", module.__name__, client)
 
     def _conf(self, host: str) -> bytes:
-        place, settings = self._nodes[host], self._settings
-        peers = [_peer_address(other) for other in self._nodes.values() if other is not place]
+        node, settings = self._nodes[host], self._settings
+        peers = [other.peer_address for other in self._nodes.values() if other is not node]
         routes = ", ".join(f'"nats://{peer}:{settings.peer_port}"' for peer in peers)
         # Since 2.10 servers have several connections with each other; one is enough to cut.
         one_connection = "pool_size: -1" if release.at_least(settings.version, 2, 10) else ""
         return f"""\
 server_name: "{host}"
-listen: "{_client_address(place)}:{settings.client_port}"
+listen: "{node.client_address}:{settings.client_port}"
 ping_interval: "{PING_S:g}s"
 ping_max: 2
-jetstream {{ store_dir: "{place.directory}/{self.data_dir(host)}", max_mem: 64MB, max_file: 1GB }}
+jetstream {{ store_dir: "{node.directory}/{self.data_dir(host)}", max_mem: 64MB, max_file: 1GB }}
 cluster {{
   name: onethrone
-  listen: "{_peer_address(place)}:{settings.peer_port}"
+  listen: "{node.peer_address}:{settings.peer_port}"
   no_advertise: true
   {one_connection}
   routes: [{routes}]
@@ -272,12 +270,3 @@ def host_modules() -> dict[str, bytes]:
     """By path, what hosts need to run `harness.systems.nats.on_host` and `tap`."""
     modules = (on_host, tap, nats_session)
     return {f"{module.__name__.replace('.', '/')}.py": inspect.getsource(module).encode() for module in modules}
-
-
-def _peer_address(place: Node) -> str:
-    return f"[{place.address}]" if ":" in place.address else place.address or place.host
-
-
-def _client_address(place: Node) -> str:
-    """Where several servers share a host's ports, each is on a loopback address of its own."""
-    return place.address if place.address.startswith("127.") else "127.0.0.1"

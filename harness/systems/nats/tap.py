@@ -1,14 +1,14 @@
-"""What NATS servers say to each other as leaders: a witness beside their logs.
+"""Taps the messages that NATS leaders send, as a second witness beside the logs.
 
     python3 -m onethrone.harness.systems.nats.tap 127.0.0.1:4222 tap      beside each server, for as long as it runs
 
 A leader signs every message to its followers (`$NRG.AE.<group>`) with its id and its term.  A client of the system
-account hears these messages, also those of other servers.  It notes each leader of a term once:
+account receives these messages, even those of other servers.  It records each leader of a term once:
 
     {"group": "S-R3F-a21hSQ05", "term": 7, "leader": "44jzkV9D"}
 
-When all servers have ended, `second_leaders` looks for terms with two.  It finds more than the logs do: a server may
-send messages in a term in which it does not say that it leads.
+When all servers have stopped, `second_leaders` searches for terms with two.  It finds more than the logs do: a server
+may send messages in a term in which it does not log that it leads.
 
 The file also runs on hosts: `listen` and what it uses need the standard library only, and Python 3.9.
 """
@@ -28,16 +28,16 @@ from onethrone.harness.workloads.nats_session import SYSTEM_USER, NatsError, Nat
 
 FOLDER = "tap"
 ENTRIES = "$NRG.AE."
-ANSWER_S, PAUSE_S = 3.0, 0.1
-NOTED_MAX = 100_000
-"""Maximum number of terms that one process notes."""
+RESPONSE_S, PAUSE_S = 3.0, 0.1
+RECORDED_MAX = 100_000
+"""Maximum number of terms that one process records."""
 
 Leader = tuple[str, int, str]
-"""A group, a term, and the id of who leads in it."""
+"""A group, a term, and the id of its leader."""
 
 
 def leader_of(subject: str, message: bytes) -> Leader | None:
-    """Who sent the message of a leader; None for one that is too short to say so."""
+    """The sender of a leader's message, or None if the message is too short."""
     if len(message) < 16:
         return None
     leader = message[:8].decode("ascii", "replace")
@@ -45,36 +45,36 @@ def leader_of(subject: str, message: bytes) -> Leader | None:
 
 
 def listen(address: tuple[str, int], folder: str) -> None:
-    """Note the leaders that are heard until the server ends, whose child this process is."""
+    """Record every leader until the server, which is this process's parent, exits."""
     server = os.getppid()
-    noted: set[Leader] = set()
+    recorded: set[Leader] = set()
     os.makedirs(folder, exist_ok=True)
     with open(os.path.join(folder, f"{os.getpid()}.jsonl"), "a", encoding="utf-8") as file:
-        while os.getppid() == server and len(noted) < NOTED_MAX:
+        while os.getppid() == server and len(recorded) < RECORDED_MAX:
             with contextlib.suppress(OSError, NatsError):  # it has just started, or does not answer
-                session = NatsSession(socket.create_connection(address, ANSWER_S), SYSTEM_USER, ANSWER_S)
+                session = NatsSession(socket.create_connection(address, RESPONSE_S), SYSTEM_USER, RESPONSE_S)
                 for subject, message in session.messages(f"{ENTRIES}*"):
                     leader = leader_of(subject, message)
-                    if leader is not None and leader not in noted:
-                        noted.add(leader)
+                    if leader is not None and leader not in recorded:
+                        recorded.add(leader)
                         file.write(json.dumps({"group": leader[0], "term": leader[1], "leader": leader[2]}) + "\n")
                         file.flush()
             time.sleep(PAUSE_S)
 
 
 def second_leaders(folders: Iterable[Path]) -> Iterator[tuple[str, int, list[str]]]:
-    """The terms with several leaders, by what was noted in all these folders: the group, the term, and their ids."""
+    """The terms with several leaders, from the records in all these folders: the group, the term, and their ids."""
     leaders: dict[tuple[str, int], set[str]] = {}
     for path in (path for folder in folders for path in sorted(folder.iterdir())):
         for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
             try:
-                heard = json.loads(line)
-                leaders.setdefault((str(heard["group"]), int(heard["term"])), set()).add(str(heard["leader"]))
+                record = json.loads(line)
+                leaders.setdefault((str(record["group"]), int(record["term"])), set()).add(str(record["leader"]))
             except (ValueError, KeyError, TypeError, RecursionError):
                 continue  # its process was killed while it wrote
-    for (group, term), of_term in sorted(leaders.items()):
-        if len(of_term) > 1:
-            yield group, term, sorted(of_term)
+    for (group, term), ids in sorted(leaders.items()):
+        if len(ids) > 1:
+            yield group, term, sorted(ids)
 
 
 if __name__ == "__main__":

@@ -1,14 +1,14 @@
-"""The files in which a NATS server keeps its terms and votes: one for each group, `tav.idx`.
+"""The files in which a NATS server stores its terms and votes: one for each group, `tav.idx`.
 
     0100000000000000 666a4679456a6331        term 1, little-endian, and a vote for the server "fjFyEjc1"
     0100000000000000                         term 1, and no vote
     (empty)                                  for the server, term 0 and no vote
 
 They are read while the server runs, too, since 2.12.3 and older ones forget votes for a moment only.  Two things
-would accuse it wrongly then:
+could then cause a false violation:
 
 *   Up to 2.10 a file is written in place, and is empty for a moment.  So an empty file counts only when the server has
-    ended.
+    stopped.
 *   Up to 2.12.5 a candidate raises the term before it takes its own vote.  So for a moment the file holds the new term
     with the *old* vote, which nobody got.  So a vote for another server is reported only when something else has
     replaced it: if that is the server's own vote of the same term, it may have been none.
@@ -26,30 +26,30 @@ NAME = "tav.idx"
 
 
 class VoteFiles:
-    """What the files of one server say, from one look to the next."""
+    """Tracks the vote files of one server from one read to the next."""
 
     def __init__(self, own: str) -> None:
         self._own = own
-        self._doubtful: dict[str, GrantedEpoch] = {}
+        self._unconfirmed: dict[str, GrantedEpoch] = {}
         """By group, the vote for another server that the file held last."""
 
     def changed(self, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        """What is sure now that these have changed while the server runs."""
+        """What is certain after the running server has written these files."""
         for group, content in _by_group(files):
             if len(content) not in (8, 16):
                 continue
             vote = _vote(content)
-            before = self._doubtful.pop(group, None)
-            if before is not None and (vote.epoch, vote.leader) != (before.epoch, self._own):
-                yield StoredState(granted=before, group=group)
+            previous = self._unconfirmed.pop(group, None)
+            if previous is not None and (vote.epoch, vote.leader) != (previous.epoch, self._own):
+                yield StoredState(granted=previous, group=group)
             if vote.leader in (None, self._own):
                 yield StoredState(granted=vote, group=group)
             else:
-                self._doubtful[group] = vote
+                self._unconfirmed[group] = vote
 
-    def left(self, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        """What they hold when the server has ended."""
-        self._doubtful.clear()
+    def after_exit(self, files: Mapping[str, bytes]) -> Iterator[StoredState]:
+        """What the files hold after the server has stopped."""
+        self._unconfirmed.clear()
         for group, content in _by_group(files):
             vote = _vote(content)
             yield StoredState(accepted_epoch=vote.epoch, granted=vote, group=group)

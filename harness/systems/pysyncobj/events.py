@@ -1,4 +1,4 @@
-"""The events of our server on pysyncobj, read as statements.  `server_on_host` says what it writes, and when.
+"""Parses the events of our server on pysyncobj.  `server_on_host` defines their format.
 
 What the library calls a leader has the votes of a quorum, and so is established in its term.  A server that knows no
 leader is LOOKING, whether it is a candidate or not.
@@ -19,17 +19,14 @@ from onethrone.harness.systems.base import (
     GrantedEpoch,
     HostTime,
     ProcessStarted,
-    ReportedError,
     Role,
     ServerReport,
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.error_signatures import LENGTH_MAX, SignatureLimiter, without_numbers
+from onethrone.harness.systems.log_parsing import LINE_MAX, ErrorLimiter, without_numbers
 
 EVENTS = "events.jsonl"
-LINE_MAX = 500
-"""Maximum number of characters that are kept of a line that complains or cannot be read."""
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
 """The library's numbers."""
 
@@ -45,12 +42,12 @@ class _Event(msgspec.Struct):
 
 
 class PySyncObjEvents:
-    """See `harness.systems.base.LogParser`."""
+    """Implements `LogParser`."""
 
     path = EVENTS
 
     def __init__(self) -> None:
-        self._signatures = SignatureLimiter()
+        self._errors = ErrorLimiter()
 
     def parse(self, line: str) -> Iterator[ServerReport]:
         try:
@@ -62,24 +59,22 @@ class PySyncObjEvents:
         if event.started is not None:
             yield ProcessStarted(at, {"pid": event.started})
         elif event.error is not None:
-            signature = without_numbers(event.error)[:LENGTH_MAX]
-            if self._signatures.admit(signature):
-                yield ReportedError(at, signature, event.error[:LINE_MAX])
+            yield from self._errors.report(at, without_numbers(event.error), event.error)
         elif event.role is not None:
-            yield _said(at, event.role, event)
+            yield _state(at, event.role, event)
 
 
-def _said(at: HostTime, number: int, event: _Event) -> StateReport:
+def _state(at: HostTime, number: int, event: _Event) -> StateReport:
     role: Role = "LOOKING"
     if number == LEADER:
         role = "LEADING"
     elif number == FOLLOWER and event.leader is not None:
         role = "FOLLOWING"
     granted = GrantedEpoch(*event.vote) if event.vote else None
-    more = {"accepted_epoch": event.term}
+    extra = {"accepted_epoch": event.term}
     if role == "LOOKING":
-        return StateReport(at, role, extra=more, granted=granted)
-    return StateReport(at, role, event.leader, event.term, role == "LEADING", extra=more, granted=granted)
+        return StateReport(at, role, extra=extra, granted=granted)
+    return StateReport(at, role, event.leader, event.term, role == "LEADING", extra=extra, granted=granted)
 
 
 _decoder = msgspec.json.Decoder(_Event)

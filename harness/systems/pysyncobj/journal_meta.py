@@ -1,9 +1,9 @@
-"""What the disk of a server holds of its promises: the file that the library keeps beside its journal.
+"""Parses the term and the vote in the file that the library stores beside its journal.
 
-Since 0.3.16 it holds the term and the vote, and is written before any message says them.  Up to 0.3.15 it holds
-neither, so nothing is known of them.
+Since 0.3.16 it holds the term and the vote, and is written before any message carries them.  Up to 0.3.15 it holds
+neither, so both are unknown.
 
-The file is a pickled dict of strings, numbers and None.  Hosts may hold anything, so nothing is unpickled here: the
+The file is a pickled dict of strings, numbers and None.  Hosts are not trusted, so nothing is unpickled here: the
 constants are taken as they come, a key before its value.
 """
 
@@ -21,8 +21,8 @@ _CONSTANTS = ("BINUNICODE", "BININT", "BININT1", "BININT2", "LONG1", "NONE")
 
 
 def read(files: Mapping[str, bytes]) -> Iterator[StoredState]:
-    """Raises ValueError for a file that is no pickle."""
-    found = [value for code, value, _ in pickletools.genops(files.get(PATH, b"N.")) if code.name in _CONSTANTS]
-    held: dict[Any, Any] = dict(zip(found[::2], found[1::2], strict=False))
-    if TERM in held:
-        yield StoredState(held[TERM], granted=GrantedEpoch(held[TERM], held.get(VOTE)))
+    """Raises ValueError for a file that is not a pickle."""
+    constants = [value for code, value, _ in pickletools.genops(files.get(PATH, b"N.")) if code.name in _CONSTANTS]
+    fields: dict[Any, Any] = dict(zip(constants[::2], constants[1::2], strict=False))
+    if TERM in fields:
+        yield StoredState(fields[TERM], granted=GrantedEpoch(fields[TERM], fields.get(VOTE)))

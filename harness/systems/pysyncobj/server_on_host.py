@@ -10,7 +10,7 @@ JSON object a line, and get one back:
 
 What happens to the server goes into `events.jsonl`, each line with `at`, the host's monotonic clock:
 
-    {"started": 411}                                                           a process began
+    {"started": 411}                                                           a process started
     {"role": 2, "term": 5, "leader": "10.0.0.1:4321", "vote": [5, "10.0.0.1:4321"]}
     {"error": "..."}                                                           the library logged an error
 
@@ -39,8 +39,8 @@ from pysyncobj.transport import TCPTransport  # type: ignore[import-not-found]
 
 STEP_S = 0.05
 """Maximum number of seconds for which a step waits for messages."""
-ANSWER_S = 30.0
-"""Maximum number of seconds for which a client waits for its answer here; it hangs up sooner."""
+RESPONSE_S = 30.0
+"""Maximum number of seconds for which a client waits for its response here; it disconnects sooner."""
 LINE_MAX = 200
 
 REFUSED = {
@@ -89,29 +89,29 @@ class Events(logging.Handler):
     def __init__(self) -> None:
         super().__init__(logging.ERROR)
         self.file = os.open("events.jsonl", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-        self.said: Dict[str, Any] = {}
+        self.state: Dict[str, Any] = {}
 
     def write(self, event: Dict[str, Any]) -> None:
         line = json.dumps({"at": time.monotonic_ns(), **event}) + "\n"
         os.write(self.file, line.encode())  # in one piece
 
     def emit(self, record: logging.LogRecord) -> None:
-        caught = record.exc_info[0] if record.exc_info else None
-        self.write({"error": record.getMessage() + (f": {caught.__name__}" if caught else "")})
+        exception = record.exc_info[0] if record.exc_info else None
+        self.write({"error": record.getMessage() + (f": {exception.__name__}" if exception else "")})
 
-    def say(self, registers: Registers) -> None:
-        """Report what the server is, if that has changed."""
+    def report_state(self, registers: Registers) -> None:
+        """Report the server's state, if that has changed."""
         status = registers.getStatus()
         leader = status["leader"]
-        said = {
+        state = {
             "role": status["state"],
             "term": status["raft_term"],
             "leader": None if leader is None else leader.id,
             "vote": VotingTransport.last,
         }
-        if said != self.said:
-            self.write(said)
-            self.said = said
+        if state != self.state:
+            self.write(state)
+            self.state = state
 
 
 class Session(socketserver.StreamRequestHandler):
@@ -120,43 +120,43 @@ class Session(socketserver.StreamRequestHandler):
     registers: Registers
 
     def handle(self) -> None:
-        with contextlib.suppress(OSError):  # the client hung up
-            while self.answer_one():
+        with contextlib.suppress(OSError):  # the client disconnected
+            while self.handle_request():
                 pass
 
-    def answer_one(self) -> bool:
-        """False where there is no whole request."""
+    def handle_request(self) -> bool:
+        """Returns False if there was no complete request."""
         line = self.rfile.readline(LINE_MAX)
         if not line.endswith(b"\n"):
             return False
         try:
-            ((what, value),) = json.loads(line).items()
+            ((operation, value),) = json.loads(line).items()
             number = int(value)
         except (ValueError, AttributeError, TypeError):
             return False
-        self.wfile.write(json.dumps(self.answer(what, number)).encode() + b"\n")
+        self.wfile.write(json.dumps(self.respond(operation, number)).encode() + b"\n")
         return True
 
-    def answer(self, what: str, value: int) -> Dict[str, Any]:
-        if what == "read":
+    def respond(self, operation: str, value: int) -> Dict[str, Any]:
+        if operation == "read":
             return {"done": value in self.registers.values}
-        if what == "write":
+        if operation == "write":
             return self.replicate(self.registers.put, value)
-        if what != "read_all":
-            return {"refused": "there is no such request: " + what}
-        answer = self.replicate(self.registers.catch_up)
-        return {"done": list(self.registers.values)} if "done" in answer else answer
+        if operation != "read_all":
+            return {"refused": "there is no such request: " + operation}
+        response = self.replicate(self.registers.catch_up)
+        return {"done": list(self.registers.values)} if "done" in response else response
 
     def replicate(self, command: Any, *arguments: int) -> Dict[str, Any]:
         """Hand a command to the library, and wait until this server has applied it."""
-        ended, reasons = threading.Event(), []
+        finished, reasons = threading.Event(), []
 
-        def end(_: Any, reason: int) -> None:
+        def callback(_: Any, reason: int) -> None:
             reasons.append(reason)
-            ended.set()
+            finished.set()
 
-        command(*arguments, callback=end)
-        if not ended.wait(ANSWER_S):
+        command(*arguments, callback=callback)
+        if not finished.wait(RESPONSE_S):
             return {"unknown": "no answer from the library"}
         reason = reasons[0]
         if reason == FAIL_REASON.SUCCESS:
@@ -177,7 +177,7 @@ def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     logging.getLogger().addHandler(events)
     stop = threading.Event()
-    signal.signal(signal.SIGTERM, lambda *_: stop.set())  # an exception could end a step half-way
+    signal.signal(signal.SIGTERM, lambda *_: stop.set())  # an exception could interrupt a step half-way
     os.makedirs("data", exist_ok=True)
     conf = SyncObjConf(
         autoTick=False,
@@ -195,7 +195,7 @@ def main() -> None:
         except Exception:  # the library's own thread does the same
             logging.exception("a step failed")
             time.sleep(STEP_S)
-        events.say(registers)
+        events.report_state(registers)
     registers.destroy()
 
 

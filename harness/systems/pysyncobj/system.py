@@ -26,6 +26,7 @@ from onethrone.harness.systems.base import (
     Ensemble,
     EventLines,
     Node,
+    Port,
     Profile,
     PromiseClaim,
     ServerPort,
@@ -43,7 +44,6 @@ EVENT_LINES: dict[str, EventLines] = {
     "elected": (('"role": 2,',),),
 }
 
-Port = Annotated[int, Meta(gt=0, le=65_535)]
 Seconds = Annotated[float, Meta(gt=0, le=600)]
 
 
@@ -59,17 +59,17 @@ class PySyncObjSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     client_port: Port = 4322
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.SupportsValidation`."""
-        found = []
+        """Implements `SupportsValidation`."""
+        problems = []
         if not 0.3 < self.raft_min_timeout_s < self.raft_max_timeout_s <= 3.5:
-            found.append("raft_min_timeout_s has to be above 0.3, and less than raft_max_timeout_s, at most 3.5")
+            problems.append("raft_min_timeout_s has to be above 0.3, and less than raft_max_timeout_s, at most 3.5")
         if self.peer_port == self.client_port:
-            found.append("client_port is the same as peer_port")
-        return found
+            problems.append("client_port is the same as peer_port")
+        return problems
 
 
 class PySyncObj:
-    """See `harness.systems.base.System`, and `Life` there."""
+    """Implements `System` and `Lifecycle`."""
 
     Settings = PySyncObjSettings
 
@@ -114,14 +114,14 @@ class PySyncObj:
         return JsonLinesClients(self._settings.client_port)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "the server's reports are dated by the clock that would be bent"}
+        return {"clock": "the server's reports are dated by the clock that would be skewed"}
 
     def releases(self) -> tuple[str, ...]:
-        """See `harness.systems.base.Versioned`."""
-        return pypi.releases(release.PROJECT)
+        """Implements `Versioned`."""
+        return pypi.list_releases(release.PROJECT)
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.SupportsTriggers`."""
+        """Implements `SupportsTriggers`."""
         return EVENT_LINES
 
     def lifecycle(self) -> PySyncObj:
@@ -153,8 +153,8 @@ class PySyncObj:
         return (journal_meta.PATH,)
 
     def parse_state_files(self, host: str, files: Mapping[str, bytes]) -> Iterator[StoredState]:
-        """See `harness.systems.base.SupportsStoredState`."""
+        """Implements `SupportsStoredState`."""
         return journal_meta.read(files)
 
-    def _name(self, place: Node) -> str:
-        return f"{place.address or place.host}:{self._settings.peer_port}"
+    def _name(self, node: Node) -> str:
+        return f"{node.address or node.host}:{self._settings.peer_port}"

@@ -1,1 +1,1 @@
-"""Systems under test that are described in a TOML file, for people who do not want to write Python."""
+"""TOML systems: systems under test that are defined in a file, without Python."""

@@ -1,7 +1,7 @@
-"""What a system's reader makes of a recorded log, in words.
+"""Explains what a system's parser finds in a recorded log, for `onethrone system check`.
 
-The log may be the `server.log` of a run, or what somebody recorded without us.  Where the system is asked, and the log
-holds no answers of ours, the whole of it is one answer.
+The log may be a run's `server.log`, or one that was recorded elsewhere.  If the system is polled and the log holds none
+of our polls, the whole text counts as the output of one poll.
 """
 
 from __future__ import annotations
@@ -24,67 +24,69 @@ from onethrone.harness.systems.toml_system.system import TomlSystem
 
 @dataclass(frozen=True)
 class ExplainedLine:
-    """A line of the log that says something."""
+    """A line of the log in which the parser found something."""
 
     number: int
     text: str
-    words: str
+    meaning: str
     leads: bool
 
 
 class LogExplainer:
-    """The log of one host's server."""
+    """Explains the log of one server."""
 
     def __init__(self, system: System, host: str, hosts: Iterable[str] = ()) -> None:
-        """`hosts`: the ensemble's, whose names replace the ids in the log."""
+        """`hosts`: the whole ensemble, so that host names can replace the ids in the log."""
         self._system = system
-        self._log = system.log_parser(host)
+        self._parser = system.log_parser(host)
         self._hosts = {system.identity(name): name for name in (host, *hosts)}
 
-    def read(self, text: str) -> Iterator[ExplainedLine]:
-        """Every line that says something."""
+    def explain(self, text: str) -> Iterator[ExplainedLine]:
+        """Explain every line in which the parser finds something."""
         lines = text.split("\n")
-        asks = isinstance(self._system, TomlSystem) and self._system.asks
-        if asks and isinstance(self._log, PatternLogParser) and not any(PREFIX in line for line in lines):
-            said = self._log.understand(text, in_answer=True)
-            if said is not None:
-                yield self._understood(1, text.strip(), [said])
+        polls = isinstance(self._system, TomlSystem) and self._system.polls
+        if polls and isinstance(self._parser, PatternLogParser) and not any(PREFIX in line for line in lines):
+            report = self._parser.match(text, from_poll=True)
+            if report is not None:
+                yield self._explain(1, text.strip(), [report])
             return
         for number, line in enumerate(lines, 1):
-            found = list(self._log.parse(line))
-            if any(not isinstance(statement, ProcessStarted) for statement in found):
-                yield self._understood(number, line.strip(), found)
+            reports = list(self._parser.parse(line))
+            if any(not isinstance(report, ProcessStarted) for report in reports):
+                yield self._explain(number, line.strip(), reports)
 
     def unmatched(self) -> Iterator[tuple[str, str]]:
         """The keys and the texts of the patterns that never matched."""
-        for key, patterns in self._log.patterns.items() if isinstance(self._log, PatternLogParser) else ():
+        for key, patterns in self._parser.patterns.items() if isinstance(self._parser, PatternLogParser) else ():
             yield from ((key, pattern.text) for pattern in patterns if not pattern.matches)
 
-    def _understood(self, number: int, text: str, found: list[ServerReport]) -> ExplainedLine:
-        words = [words for statement in found if (words := self._words(statement))]
-        leads = any(isinstance(statement, StateReport) and bool(statement.established) for statement in found)
-        return ExplainedLine(number, text, ", ".join(words), leads)
+    def _explain(self, number: int, text: str, reports: list[ServerReport]) -> ExplainedLine:
+        meaning = ", ".join(filter(None, map(self._describe, reports)))
+        leads = any(isinstance(report, StateReport) and bool(report.established) for report in reports)
+        return ExplainedLine(number, text, meaning, leads)
 
-    def _words(self, statement: ServerReport) -> str:
-        if isinstance(statement, ReportedError):
-            return f"complains: {statement.signature}"
-        if isinstance(statement, UnreadableLine):
-            return f"cannot be read: {statement.why}"
-        if not isinstance(statement, StateReport):
+    def _describe(self, report: ServerReport) -> str:
+        if isinstance(report, ReportedError):
+            return f"error: {report.signature}"
+        if isinstance(report, UnreadableLine):
+            return f"cannot be read: {report.why}"
+        if not isinstance(report, StateReport):
             return ""
-        word = self._system.profile().epoch_word
-        epoch = f"an unknown {word}" if statement.epoch is None else f"{word} {statement.epoch}"
-        if statement.role == "LEADING":
-            words = f"leads {epoch}" if statement.established else "may still lead"
-        elif statement.role == "FOLLOWING":
-            words = f"follows {self._name(statement.leader)} in {epoch}"
+        epoch_word = self._system.profile().epoch_word
+        epoch = f"an unknown {epoch_word}" if report.epoch is None else f"{epoch_word} {report.epoch}"
+        if report.role == "LEADING":
+            meaning = f"leads {epoch}" if report.established else "may still lead"
+        elif report.role == "FOLLOWING":
+            meaning = f"follows {self._name(report.leader)} in {epoch}"
         else:
-            words = "has no leader"
-        vote = statement.granted
-        return words if vote is None else f"{words}, votes for {self._name(vote.leader)} in {word} {vote.epoch}"
+            meaning = "has no leader"
+        vote = report.granted
+        return (
+            meaning if vote is None else f"{meaning}, votes for {self._name(vote.leader)} in {epoch_word} {vote.epoch}"
+        )
 
     def _name(self, identity: str | None) -> str:
         if identity is None:
             return "an unknown leader"
-        stranger = f"{identity!r} (the id of no server)" if isinstance(self._system, TomlSystem) else identity
-        return self._hosts.get(identity, stranger)  # other systems derive ids from addresses, which we do not know
+        unknown_id = f"{identity!r} (the id of no server)" if isinstance(self._system, TomlSystem) else identity
+        return self._hosts.get(identity, unknown_id)  # other systems derive ids from addresses, which we do not know

@@ -1,6 +1,6 @@
-"""One server of a described system, started on this machine for a while, to try its commands without hosts.
+"""Starts one server of a TOML system on this machine, to try its commands without hosts.
 
-It is an ensemble of its own, on loopback, in a folder that is removed in the end.
+The server is an ensemble of one, on loopback, in a temporary folder.
 """
 
 from __future__ import annotations
@@ -26,71 +26,70 @@ from onethrone.harness.workloads.base import ClientError
 HOST = "n1"
 STOP_S = 10.0
 CLIENT_S = 5.0
-LEFT_S = 60.0
-"""Seconds after which the server ends by itself, if nobody is left to end it."""
+GRACE_S = 60.0
+"""Extra seconds after which the server stops by itself, in case this process was killed."""
 
 
-def run_local_server(
-    description: SystemFile, for_s: float, address: str = "127.0.0.1"
-) -> tuple[TomlSystem, str, list[str]]:
-    """The system, the server's log, and what else is to be said, in sentences."""
+def run_local_server(file: SystemFile, for_s: float, address: str = "127.0.0.1") -> tuple[TomlSystem, str, list[str]]:
+    """Run the server for `for_s` seconds.  Returns the system, the server's log, and notes for the user."""
     folder = Path(tempfile.mkdtemp(prefix="onethrone-"))
     folder.chmod(0o755)  # commands run as another user
     try:
-        described = TomlSystem(description, Ensemble({HOST: Node(HOST, 1, address, str(folder))}))
-        for name, content in described.files(HOST).items():
+        system = TomlSystem(file, Ensemble({HOST: Node(HOST, 1, address, str(folder))}))
+        for name, content in system.files(HOST).items():
             (folder / name).write_bytes(content)
-        began = time.monotonic()
+        started = time.monotonic()
         commands = json.loads((folder / COMMANDS).read_text(encoding="utf-8"))
-        (folder / COMMANDS).write_text(json.dumps(commands | {"for_s": for_s + LEFT_S}), encoding="utf-8")
+        (folder / COMMANDS).write_text(json.dumps(commands | {"for_s": for_s + GRACE_S}), encoding="utf-8")
         with (folder / LOG).open("ab") as log:
             process = subprocess.Popen(
-                described.command(HOST).argv,
+                system.command(HOST).argv,
                 cwd=folder,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
             )
-        said = []
+        notes = []
         try:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 code = process.wait(for_s)
-                said.append(f"the server ended after {time.monotonic() - began:.1f} s, with exit code {code}")
+                notes.append(f"the server exited after {time.monotonic() - started:.1f} s, with exit code {code}")
             if process.returncode is None:
-                said += _clients(described, address)
+                notes += _try_clients(system, address)
         finally:
-            _end(process)
-        return described, (folder / LOG).read_text(encoding="utf-8", errors="replace"), said
+            _stop(process)
+        return system, (folder / LOG).read_text(encoding="utf-8", errors="replace"), notes
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _clients(described: TomlSystem, address: str) -> Iterator[str]:
-    """Each command of the clients, once."""
-    clients = described.clients()
+def _try_clients(system: TomlSystem, address: str) -> Iterator[str]:
+    """Run each of the clients' commands once."""
+    clients = system.clients()
     if clients is None:
         return
     value = 1
-    for what in ("write", "read", "read_all"):
+    for command in ("write", "read", "read_all"):
         try:
             client = clients.connect(lambda port: socket.create_connection((address, port), CLIENT_S), CLIENT_S)
-            if what == "write":
+            if command == "write":
                 client.write(value)
                 yield f"[clients] write: wrote {value}"
             else:
-                found = [client.read(value)] if what == "read" else client.read_all(CLIENT_S)
-                yield f"[clients] {what}: found {', '.join(str(one) for one in found if one is not None) or 'nothing'}"
+                values = [client.read(value)] if command == "read" else client.read_all(CLIENT_S)
+                listing = ", ".join(str(value) for value in values if value is not None)
+                yield f"[clients] {command}: found {listing or 'nothing'}"
             client.close()
         except (OSError, ClientError) as error:
-            yield f"[clients] {what}: failed: {error}"
+            yield f"[clients] {command}: failed: {error}"
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
-    """As an injector does."""
-    for number in (signal.SIGTERM, signal.SIGKILL):
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    """Stop the server as an injector would."""
+    for signum in (signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, number)
+            os.killpg(process.pid, signum)
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(STOP_S)
             return

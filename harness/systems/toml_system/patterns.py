@@ -1,15 +1,15 @@
-"""Patterns over what servers print: which lines, or answers, say what.
+"""The patterns of a TOML system, which find a server's state in its log or in the output of a poll.
 
-The model.  A pattern is a regular expression of RE2, which takes a time that is proportional to the text, whatever the
-pattern is.  The groups `epoch` and `leader` take values out of it.  A pattern of several lines matches
+The model.  A pattern is a regular expression in RE2, so matching takes time in proportion to the text, whatever the
+pattern.  The groups `epoch` and `leader` capture values.  A pattern with several lines matches
 
-*   in a log: lines that come one after the other, with any others between them.  The last one is the event;
-*   in an answer: one text, in which all of them match, in any order.
+*   in a log: lines in that order, with any others between them.  The event happens at the last one;
+*   in a poll: one output in which all of them match, in any order.
 
 >>> log = Pattern("vote for me in (?P<epoch>\\\\d+)\\nelected")
->>> [log.line(line) for line in ("vote for me in 3", "noise", "I am elected", "I am elected")]
+>>> [log.match_line(line) for line in ("vote for me in 3", "noise", "I am elected", "I am elected")]
 [None, None, {'epoch': '3'}, None]
->>> Pattern("leader\\nterm=(?P<epoch>\\\\d+)").answer("term=3 role=leader")
+>>> Pattern("leader\\nterm=(?P<epoch>\\\\d+)").match_poll("term=3 role=leader")
 {'epoch': '3'}
 """
 
@@ -20,92 +20,96 @@ from typing import Any
 
 import re2  # type: ignore[import-untyped]
 
-GROUPS = {"leads": ("epoch",), "follows": ("leader", "epoch"), "looks": (), "votes": ("leader", "epoch"),
-          "complains": ()}  # fmt: skip
-"""By key of `[says]`: the groups that its patterns may have.  A vote needs all of them."""
+GROUPS = {
+    "leads": ("epoch",),
+    "follows": ("leader", "epoch"),
+    "no_leader": (),
+    "votes": ("leader", "epoch"),
+    "error": (),
+}
+"""The groups that a pattern may have, by key of `[patterns]`.  `votes` needs both."""
 
-Found = dict[str, str]
-"""The values of the groups that took part."""
+Captures = dict[str, str]
+"""The values of the groups that matched, by name."""
 
 
 class Pattern:
-    """One pattern, which remembers how many of its lines have come."""
+    """One pattern.  It remembers which of its lines have matched so far."""
 
     def __init__(self, text: str) -> None:
         """Raises `re2.error`."""
         self.text = text
         self.matches = 0
-        """How often the whole pattern matched."""
+        """How many times the whole pattern has matched."""
         options = re2.Options()
         options.log_errors = False
         self._lines = [re2.compile(line, options=options) for line in text.split("\n") if line]
-        self._came: list[Found] = []
-        """What the lines that came gave."""
+        self._partial: list[Captures] = []
+        """The captures of the lines that have matched so far."""
 
     @property
     def groups(self) -> list[str]:
         return [name for line in self._lines for name in line.groupindex]
 
-    def forget(self) -> None:
-        """The next line is of another process."""
-        self._came = []
+    def reset(self) -> None:
+        """Discard a partial match, because the next line comes from a new process."""
+        self._partial = []
 
-    def line(self, text: str) -> Found | None:
-        """What the event gives if this line completes it, else None."""
-        for at in range(min(len(self._came), len(self._lines) - 1), -1, -1):
-            found = _search(self._lines[at], text)
-            if found is not None:
-                self._came = [*self._came[:at], found]
-                return self._whole() if at == len(self._lines) - 1 else None
+    def match_line(self, text: str) -> Captures | None:
+        """The captures if this line of a log completes the pattern, or else None."""
+        for index in range(min(len(self._partial), len(self._lines) - 1), -1, -1):
+            captures = _search(self._lines[index], text)
+            if captures is not None:
+                self._partial = [*self._partial[:index], captures]
+                return self._complete() if index == len(self._lines) - 1 else None
         return None
 
-    def answer(self, text: str) -> Found | None:
-        """What the answer gives if every line of the pattern matches in it, else None."""
-        found = [_search(line, text) for line in self._lines]
-        if None in found:
+    def match_poll(self, text: str) -> Captures | None:
+        """The captures if every line of the pattern matches in the output of a poll, or else None."""
+        captures = [_search(line, text) for line in self._lines]
+        if None in captures:
             return None
         self.matches += 1
-        return _joined(found)
+        return _merge(captures)
 
-    def matched_on(self, line: str) -> str:
-        """The line that completed an event, from where the pattern matched."""
+    def from_match(self, line: str) -> str:
+        """The line that completed the pattern, from the start of the match."""
         match = self._lines[-1].search(line)
         return line if match is None else line[match.start() :]
 
-    def _whole(self) -> Found:
+    def _complete(self) -> Captures:
         self.matches += 1
-        found, self._came = _joined(self._came), []
-        return found
+        captures, self._partial = _merge(self._partial), []
+        return captures
 
 
-def _search(line: Any, text: str) -> Found | None:
+def _search(line: Any, text: str) -> Captures | None:
     match = line.search(text)
     return None if match is None else {name: value for name, value in match.groupdict().items() if value is not None}
 
 
-def _joined(found: list[Any]) -> Found:
-    return {name: value for one in found for name, value in one.items()}
+def _merge(lines: list[Any]) -> Captures:
+    return {name: value for captures in lines for name, value in captures.items()}
 
 
-def quoted(text: str) -> str:
-    """A pattern that matches this text alone."""
-    found: str = re2.escape(text)
-    return found
+def escape(text: str) -> str:
+    """A pattern that matches exactly this text."""
+    return str(re2.escape(text))
 
 
-def wrong(key: str, text: str) -> Iterator[str]:
-    """What is wrong with a pattern of this key of `[says]`."""
+def problems(key: str, text: str) -> Iterator[str]:
+    """What is wrong with a pattern for this key of `[patterns]`."""
     try:
         pattern = Pattern(text)
     except re2.error as error:
-        why = error.args[0]
-        yield f"is not a pattern that RE2 reads: {why.decode(errors='replace') if isinstance(why, bytes) else why}"
+        reason = error.args[0]
+        yield f"is not a valid RE2 pattern: {reason.decode(errors='replace') if isinstance(reason, bytes) else reason}"
         return
     if not text.strip():
         yield "is empty, and would match every line"
-    known = GROUPS[key]
+    allowed = GROUPS[key]
     for name in pattern.groups:
-        if name not in known:
-            yield f"has a group {name!r}; it may have {' and '.join(known) or 'none'}"
-    if key == "votes" and set(known) - set(pattern.groups):
-        yield "needs the groups leader and epoch: to whom the server gave its vote, and in which epoch"
+        if name not in allowed:
+            yield f"has a group {name!r}; it may have {' and '.join(allowed) or 'none'}"
+    if key == "votes" and set(allowed) - set(pattern.groups):
+        yield "needs the groups leader and epoch: whom the server voted for, and in which epoch"

@@ -1,16 +1,16 @@
-"""The TOML file that describes a system under test.  docs/writing-a-system.md walks through one.
+"""The format of a TOML system.  docs/writing-a-system.md walks through an example.
 
-    id = "{host}"                                 # how the servers call each other
+    id = "{host}"                                 # how the servers refer to each other
     start = "thingd --me {id} --peers {peers}"    # runs for as long as the server does
 
     [peers]
-    each = "{id}={address}:7000"
-    between = ","
+    format = "{id}={address}:7000"
+    separator = ","
 
-    [says]                                        # of what `start` prints, or of the answers to [ask]
+    [patterns]                                    # match the output of `start`, or of the command under [poll]
     leads = 'became leader of term (?P<epoch>\\d+)'
     follows = '(?P<leader>\\w+) leads term (?P<epoch>\\d+)'
-    looks = 'election begins'
+    no_leader = 'election begins'
 
     [claims]
     unique-leader = "always"
@@ -18,169 +18,202 @@
 
 The rules:
 
-1.  What the file does not claim is reported, and not judged.
-2.  `{host}`, `{sid}`, `{address}`, `{id}`, `{first}` (the address of server 1), `{peers}` and `{others}` stand for
-    their values.  Any other brace is left as it is.
-3.  Every mistake is reported at once, with its line.
+1.  A promise that the file does not claim is reported, and not judged.
+2.  `{host}`, `{sid}`, `{address}`, `{id}`, `{first}` (the address of server 1), `{peers}` and `{others}` are
+    placeholders.  Any other brace is left alone.
+3.  All mistakes are reported together, each with its line.
+4.  A key of 0.2 is an error that names the new key.  A file in a run's folder is exempt: we copied it there.
 """
 
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
 import msgspec
+import tomli_w
 from msgspec import Meta
 
 from onethrone.checker.catalog import MEASURED_ONLY, PROMISE_NAMES
-from onethrone.harness.common import durations, toml
+from onethrone.harness.common import durations, origin, toml
 from onethrone.harness.common.toml import Problem, out_of_range
-from onethrone.harness.systems.base import BOOT_BOUND_S
+from onethrone.harness.systems.base import BOOT_BOUND_S, Port
 from onethrone.harness.systems.toml_system import patterns
 
-Port = Annotated[int, Meta(gt=0, le=65_535)]
 Texts = tuple[str, ...]
 
-WITHIN = ("convergence", "stepping-down")
+BOUNDED = ("convergence", "stepping-down")
 """Promises that are claimed with a bound."""
-CLAIMABLE = ("unique-leader", "votes", "durability", *WITHIN)
-"""A file can make servers say enough for these."""
+CLAIMABLE = ("unique-leader", "votes", "durability", *BOUNDED)
+"""Promises that patterns and clients provide enough information to judge."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,30}")
 
 
 class PeersTable(msgspec.Struct, frozen=True):
-    """What `{peers}` and `{others}` list."""
+    """How `{peers}` and `{others}` are written: the format of one server, and the text between two."""
 
-    each: str = "{address}"
-    between: str = ","
+    RENAMED: ClassVar = {"each": "format", "between": "separator"}
+
+    format: str = "{address}"
+    separator: str = ","
 
 
-class AskTable(msgspec.Struct, frozen=True):
-    """A command that is asked again and again what its server is; empty: what `start` prints says it."""
+class PollTable(msgspec.Struct, frozen=True):
+    """A command that prints a server's state, and is run repeatedly.  Without it, the state comes from the log."""
 
     command: str = ""
     every_s: Annotated[float, Meta(ge=0.05, le=60)] = 0.5
 
 
-class SaysTable(msgspec.Struct, frozen=True):
-    """Patterns: what a line, or an answer, says of its server.  Several patterns of one key are alternatives."""
+class PatternsTable(msgspec.Struct, frozen=True):
+    """Patterns for the lines of a log, or for the output of a poll.  Several for one key are alternatives."""
+
+    RENAMED: ClassVar = {"looks": "no_leader", "complains": "error"}
 
     leads: Texts = ()
     follows: Texts = ()
-    looks: Texts = ()
+    no_leader: Texts = ()
     votes: Texts = ()
-    complains: Texts = ()
+    error: Texts = ()
 
 
 class ClientsTable(msgspec.Struct, frozen=True):
-    """Commands of clients, run on the host of the server that they ask.  `{value}` is a whole number."""
+    """The clients' commands, which run on the host of the server that they query.  `{value}` is an integer."""
 
     write: str = ""
     read: str = ""
     read_all: str = ""
     not_written: tuple[int, ...] = ()
-    """Exit codes of `write` after which the value surely was not written.  After any other but 0 nobody knows."""
+    """Exit codes of `write` that mean the value was certainly not written.  Other failures have an unknown outcome."""
     port: Port = 7099
-    """A free port, on 127.0.0.1 of each host, at which the commands are asked for."""
+    """A free port on each host's loopback address, through which the controller requests these commands."""
 
 
 class SystemFile(msgspec.Struct, frozen=True):
     """The whole file."""
 
+    RENAMED: ClassVar = {"says": "patterns", "ask": "poll"}
+
     start: str = ""
     ready: str = ""
-    """A server takes part from when this command succeeds; empty: from when it first says what it is."""
+    """A server counts as started once this command succeeds.  Without it, once it first reports its state."""
     name: str = ""
-    """By default that of the file."""
+    """Defaults to the name of the file."""
     id: str = "{host}"
     epoch_word: str = "epoch"
     user: str = "nobody"
-    """As whom all commands run."""
+    """The user that runs all commands."""
     ports: tuple[Port, ...] = ()
     """TCP ports on which the servers reach each other."""
     detect_s: Annotated[float, Meta(gt=0, le=3600)] = 5.0
     """Seconds until the servers notice that their leader is gone."""
     boot_s: Annotated[float, Meta(gt=0, le=3600)] = BOOT_BOUND_S
-    """Maximum seconds from a server's start until it first says what it is."""
+    """Maximum seconds from a server's start until it first reports its state."""
     files: dict[str, str] = msgspec.field(default_factory=dict)
-    """By name: files that are in the working directory when a server first starts."""
+    """The content of each file to create in the working directory before a server first starts, by name."""
     peers: PeersTable = PeersTable()
-    ask: AskTable = AskTable()
-    says: SaysTable = SaysTable()
+    poll: PollTable = PollTable()
+    patterns: PatternsTable = PatternsTable()
     clients: ClientsTable | None = None
     claims: dict[str, Any] = msgspec.field(default_factory=dict)
 
     def bound_s(self, promise: str) -> float | None:
-        """The bound that is claimed for a promise; None where none is."""
+        """The claimed bound of a promise in seconds, or None if it is not claimed."""
         return _bound_s(self.claims[promise]) if promise in self.claims else None
 
 
 def read(path: Path) -> SystemFile:
-    """Raises UsageError, with everything that is wrong."""
-    document = toml.read(path, noun="system")
-    says = document.get("says")
-    if isinstance(says, dict):
-        document["says"] = {key: [value] if isinstance(value, str) else value for key, value in says.items()}
+    """Read and validate a TOML system.  Raises UsageError, with every mistake."""
+    original = toml.read(path, noun="system")
+    document = toml.upgrade(original, SystemFile)
     problems: list[Problem] = []
-    clients = document.pop("clients", None)
-    found = toml.decode(document, SystemFile, problems)
-    if isinstance(clients, dict):
-        found = msgspec.structs.replace(found, clients=toml.decode(clients, ClientsTable, problems, "clients"))
-    elif clients is not None:
-        problems.append(Problem("", "clients", "needs a table"))
-    found = msgspec.structs.replace(found, name=found.name or path.stem)
-    toml.refuse(path, [*problems, *_wrong(found, document)])
-    return found
+    if document != original and not origin.in_run(path):
+        _decode(original, problems)
+        toml.refuse(path, problems)
+    system = _decode(document, problems)
+    system = msgspec.structs.replace(system, name=system.name or path.stem)
+    problems += [*_problems(system, document), *_pattern_problems(system, document), *_claim_problems(system)]
+    toml.refuse(path, problems)
+    return system
 
 
-def _wrong(found: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
-    yield from out_of_range(found)
-    if found.clients is not None:
-        yield from out_of_range(found.clients, "clients")
+def _decode(document: dict[str, Any], problems: list[Problem]) -> SystemFile:
+    if isinstance(table := document.get("says"), dict):  # so that the old keys inside it are named, too
+        toml.decode(_as_lists(table), PatternsTable, problems, "says")
+    if isinstance(table := document.get("patterns"), dict):
+        document = document | {"patterns": _as_lists(table)}
+    return toml.decode(document, SystemFile, problems)
+
+
+def _as_lists(table: dict[str, Any]) -> dict[str, Any]:
+    return {key: [value] if isinstance(value, str) else value for key, value in table.items()}
+
+
+def copy(source: Path, target: Path) -> None:
+    """Copy a TOML system.  One from a run of 0.2 gets the new keys, so that the copy is valid in any folder."""
+    original = toml.read(source, noun="system")
+    document = toml.upgrade(original, SystemFile)
+    if document == original:
+        shutil.copy(source, target)
+    else:
+        target.write_text(tomli_w.dumps(document), encoding="utf-8")
+
+
+def _problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    yield from out_of_range(system)
+    if system.clients is not None:
+        yield from out_of_range(system.clients, "clients")
         yield from (
             Problem("clients", key, "is missing; leave out [clients], or give write, read and read_all")
             for key in ("write", "read", "read_all")
-            if not getattr(found.clients, key)
+            if not getattr(system.clients, key)
         )
-    if not _NAME.fullmatch(found.name):
-        yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {found.name!r}")
+    if not _NAME.fullmatch(system.name):
+        yield Problem("", "name", f"needs up to 31 letters, digits, '_' and '-', not {system.name!r}")
     if "start" not in document:
         yield Problem("", "start", "is missing: the command that runs a server, and ends with it")
-    if "says" not in document:
-        yield Problem("", "says", "is missing: the patterns that show who leads")
-    elif isinstance(document["says"], dict) and not document["says"].get("leads"):
-        yield Problem("says", "leads", "is missing: without it, nobody knows who leads")
-    for name in found.files:
+    for name in system.files:
         if not name or PurePosixPath(name).is_absolute() or ".." in PurePosixPath(name).parts or "\0" in name:
             yield Problem("", "files", f"needs names below the working directory, not {name!r}")
-    for key in found.says.__struct_fields__:
-        for pattern in getattr(found.says, key):
-            yield from (Problem("says", key, why) for why in patterns.wrong(key, pattern))
-    yield from _wrong_claims(found)
 
 
-def _wrong_claims(found: SystemFile) -> Iterator[Problem]:
-    for promise, claim in found.claims.items():
+def _pattern_problems(system: SystemFile, document: dict[str, Any]) -> Iterator[Problem]:
+    if "patterns" not in document:
+        yield Problem("", "patterns", "is missing: the regular expressions that show who leads")
+    elif isinstance(document["patterns"], dict) and not document["patterns"].get("leads"):
+        yield Problem("patterns", "leads", "is missing: without it, nobody knows who leads")
+    for key in system.patterns.__struct_fields__:
+        for pattern in getattr(system.patterns, key):
+            yield from (Problem("patterns", key, problem) for problem in patterns.problems(key, pattern))
+
+
+def _claim_problems(system: SystemFile) -> Iterator[Problem]:
+    for promise, claim in system.claims.items():
         if promise in PROMISE_NAMES and promise not in CLAIMABLE:
             why = (
-                "is never judged" if promise in MEASURED_ONLY else "needs a plug-in: a file cannot say what it rests on"
+                "is never judged"
+                if promise in MEASURED_ONLY
+                else "needs a plug-in: patterns cannot provide the data to judge it"
             )
             yield Problem("claims", promise, why)
         elif promise not in CLAIMABLE:
             yield Problem("claims", promise, f"there is no such promise{toml.did_you_mean(promise, CLAIMABLE)}")
-        elif promise in WITHIN and not 0 < (_bound_s(claim) or 0) <= 86_400:
+        elif promise in BOUNDED and not 0 < (_bound_s(claim) or 0) <= 86_400:
             yield Problem("claims", promise, f'needs the longest time that it may take, as in "10s", not {claim!r}')
-        elif promise not in WITHIN and claim != "always":
+        elif promise not in BOUNDED and claim != "always":
             yield Problem("claims", promise, f'needs "always", not {claim!r}')
-    if "votes" in found.claims and not found.says.votes:
-        yield Problem("claims", "votes", "needs [says] votes, which shows them")
-    if "durability" in found.claims and found.clients is None:
-        yield Problem("claims", "durability", "needs [clients], who write and read")
-    if "stepping-down" in found.claims and not found.says.looks:
-        yield Problem("claims", "stepping-down", "needs [says] looks, which shows that a server leads no more")
+    if "votes" in system.claims and not system.patterns.votes:
+        yield Problem("claims", "votes", "needs [patterns] votes, to show them")
+    if "durability" in system.claims and system.clients is None:
+        yield Problem("claims", "durability", "needs [clients], to write and read values")
+    if "stepping-down" in system.claims and not system.patterns.no_leader:
+        yield Problem(
+            "claims", "stepping-down", "needs [patterns] no_leader, to show that a server has stopped leading"
+        )
 
 
 def _bound_s(claim: Any) -> float | None:

@@ -1,4 +1,4 @@
-"""A system that a TOML file describes, as the harness sees it: `onethrone run --system ./thing.toml`."""
+"""The plug-in behind a TOML system: `onethrone run --system ./thing.toml`."""
 
 from __future__ import annotations
 
@@ -16,38 +16,37 @@ from onethrone.harness.systems.base import Command, Ensemble, Profile, PromiseCl
 from onethrone.harness.systems.toml_system import commands_on_host
 from onethrone.harness.systems.toml_system.clients import CommandClients
 from onethrone.harness.systems.toml_system.log import LOG, PatternLogParser
-from onethrone.harness.systems.toml_system.patterns import Pattern, quoted, wrong
-from onethrone.harness.systems.toml_system.schema import WITHIN, SystemFile, read
+from onethrone.harness.systems.toml_system.patterns import Pattern, escape, problems
+from onethrone.harness.systems.toml_system.schema import BOUNDED, SystemFile, read
 
 PROGRAM, COMMANDS = "commands_on_host.py", "commands.json"
 UNCLAIMED_ROUNDS = 3
-"""The bound of a promise that is not claimed, in times that it takes to notice a lost leader: the end of a run lasts as
-long."""
+"""The bound of an unclaimed promise, in multiples of `detect_s`.  It sets the length of a run's recovery phases."""
 
 _PLACEHOLDER = re.compile(r"\{(host|sid|address|id|first|peers|others)\}")
 
 
 class NoSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A described system has none: its file says it all."""
+    """A TOML system has no settings: everything is in its file."""
 
 
 class AlreadyRunning(NoSettings, frozen=True):
-    """The settings of servers that a run attaches to.  They take part from the beginning, and outlive our program."""
+    """Marks servers that a run attaches to.  They count as started from the beginning, and outlive our program."""
 
 
 def load_class(path: Path) -> type[System]:
-    """The plug-in that a file describes.  Raises UsageError."""
-    description = read(path)
+    """Build the plug-in class for a TOML system.  Raises UsageError."""
+    file = read(path)
 
     class FromFile(TomlSystem):
         def __init__(self, settings: NoSettings, ensemble: Ensemble) -> None:
-            super().__init__(description, ensemble, attached=isinstance(settings, AlreadyRunning))
+            super().__init__(file, ensemble, attached=isinstance(settings, AlreadyRunning))
 
         @classmethod
         def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-            """See `harness.systems.attached.SupportsAttach`: the file says it all, and each host is as it is."""
+            """Implements `SupportsAttach`.  The file has the configuration, so this only checks the ports."""
             for host, server in servers.items():
-                if missing := sorted({*description.ports} - server.listens):
+                if missing := sorted({*file.ports} - server.listens):
                     raise UsageError(
                         f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on "
                         f"port {missing[0]}",
@@ -60,73 +59,72 @@ def load_class(path: Path) -> type[System]:
 
 
 class TomlSystem:
-    """See `harness.systems.base.System`, and `Life` there."""
+    """Implements `System`, `Lifecycle` and `SupportsPolling` from a file."""
 
     Settings = NoSettings
 
-    def __init__(self, description: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
+    def __init__(self, file: SystemFile, ensemble: Ensemble, *, attached: bool = False) -> None:
         self._attached = attached
-        self._said = description
+        self._file = file
         self._nodes = ensemble.nodes
 
     @property
-    def asks(self) -> bool:
-        """Whether answers to a command say what a server is, and not its log."""
-        return bool(self._said.ask.command)
+    def polls(self) -> bool:
+        """Whether a server's state comes from polls rather than from its log."""
+        return bool(self._file.poll.command)
 
     def profile(self) -> Profile:
-        said = self._said
-        ports = [ServerPort(port) for port in said.ports]
-        if said.clients is not None:
-            ports.append(ServerPort(said.clients.port, peers=False))
+        file = self._file
+        ports = [ServerPort(port) for port in file.ports]
+        if file.clients is not None:
+            ports.append(ServerPort(file.clients.port, peers=False))
         return Profile(
-            said.name,
+            file.name,
             tuple(self._claim(promise) for promise in PROMISE_NAMES if promise not in MEASURED_ONLY),
-            detect_s=said.detect_s,
-            epoch_word=said.epoch_word,
+            detect_s=file.detect_s,
+            epoch_word=file.epoch_word,
             ports=tuple(ports),
-            boot_bound_s=said.boot_s,
-            reports_from=f"{'the command under [ask] and ' if self.asks else ''}the patterns under [says]",
+            boot_bound_s=file.boot_s,
+            reports_from=f"{'the command under [poll] and ' if self.polls else ''}the patterns under [patterns]",
         )
 
     def _claim(self, promise: str) -> PromiseClaim:
-        said, bound_s = self._said, UNCLAIMED_ROUNDS * self._said.detect_s
-        if promise not in said.claims:
-            return PromiseClaim(promise, "reported", bound_s, why=f"{said.name} does not claim it")
-        if promise not in WITHIN:
+        file, bound_s = self._file, UNCLAIMED_ROUNDS * self._file.detect_s
+        if promise not in file.claims:
+            return PromiseClaim(promise, "reported", bound_s, why=f"{file.name} does not claim it")
+        if promise not in BOUNDED:
             return PromiseClaim(promise)
-        bound_s, formula = said.bound_s(promise) or bound_s, "as its file claims"
-        if self.asks:
-            bound_s, formula = bound_s + said.ask.every_s, f"{formula}, and the time between two questions"
+        bound_s, formula = file.bound_s(promise) or bound_s, "as its file claims"
+        if self.polls:
+            bound_s, formula = bound_s + file.poll.every_s, f"{formula}, and the time between two polls"
         return PromiseClaim(promise, "within", bound_s, formula)
 
     def identity(self, host: str) -> str:
-        place = self._nodes[host]
-        return _fill(self._said.id, {"host": host, "sid": str(place.sid), "address": place.address})
+        node = self._nodes[host]
+        return _fill(self._file.id, {"host": host, "sid": str(node.sid), "address": node.address})
 
     def log_parser(self, host: str) -> PatternLogParser:
-        says, values = self._said.says, self._values(host)
+        table, values = self._file.patterns, self._values(host)
         patterns = {
-            key: [_pattern(key, _fill(text, values, quoted)) for text in getattr(says, key)]
-            for key in says.__struct_fields__
+            key: [_pattern(key, _fill(text, values, escape)) for text in getattr(table, key)]
+            for key in table.__struct_fields__
         }
         return PatternLogParser(
-            self.identity(host), patterns, asks=self.asks, has_ready=bool(self._said.ready), started=self._attached
+            self.identity(host), patterns, polls=self.polls, has_ready=bool(self._file.ready), started=self._attached
         )
 
     def clients(self) -> CommandClients | None:
-        clients = self._said.clients
+        clients = self._file.clients
         return None if clients is None else CommandClients(clients.port, clients.not_written)
 
     def poller(self) -> TomlSystem | None:
-        """See `harness.systems.attached.SupportsPolling`."""
-        if not (self.asks or self._said.ready):
+        if not (self.polls or self._file.ready):
             return None
-        only_asks = msgspec.structs.replace(self._said, start="exec sleep infinity", files={}, clients=None)
-        return TomlSystem(only_asks, Ensemble(self._nodes), attached=True)
+        only_polls = msgspec.structs.replace(self._file, start="exec sleep infinity", files={}, clients=None)
+        return TomlSystem(only_polls, Ensemble(self._nodes), attached=True)
 
     def unsupported_faults(self, host: str) -> Mapping[str, str]:
-        return {"clock": "the clock of commands cannot be bent, since they may run as any user"}
+        return {"clock": "the clock of commands cannot be skewed, because they may run as any user"}
 
     def lifecycle(self) -> TomlSystem:
         return self
@@ -135,21 +133,21 @@ class TomlSystem:
         return (LOG,)
 
     def files(self, host: str) -> dict[str, bytes]:
-        said, values = self._said, self._values(host)
-        address = values["address"] if values["address"].startswith("127.") else "127.0.0.1"
+        file, values = self._file, self._values(host)
+        address = self._nodes[host].client_address
         commands = {
-            "user": said.user,
+            "user": file.user,
             "attached": self._attached,
-            "start": _fill(said.start, values),
-            "ready": _fill(said.ready, values),
-            "ask": _fill(said.ask.command, values),
-            "every_s": said.ask.every_s,
-            "files": {name: _fill(text, values) for name, text in said.files.items()},
-            "clients": said.clients
+            "start": _fill(file.start, values),
+            "ready": _fill(file.ready, values),
+            "poll": _fill(file.poll.command, values),
+            "every_s": file.poll.every_s,
+            "files": {name: _fill(text, values) for name, text in file.files.items()},
+            "clients": file.clients
             and {
                 "address": address,
-                "port": said.clients.port,
-                **{what: _fill(getattr(said.clients, what), values) for what in ("write", "read", "read_all")},
+                "port": file.clients.port,
+                **{name: _fill(getattr(file.clients, name), values) for name in ("write", "read", "read_all")},
             },
         }
         return {PROGRAM: Path(commands_on_host.__file__).read_bytes(), COMMANDS: json.dumps(commands).encode()}
@@ -161,33 +159,33 @@ class TomlSystem:
         )
 
     def _values(self, host: str) -> dict[str, str]:
-        """What the placeholders stand for on this host."""
-        listed = {
+        """The values of the placeholders on this host."""
+        peers = {
             name: _fill(
-                self._said.peers.each,
-                {"host": name, "sid": str(place.sid), "address": place.address, "id": self.identity(name)},
+                self._file.peers.format,
+                {"host": name, "sid": str(node.sid), "address": node.address, "id": self.identity(name)},
             )
-            for name, place in self._nodes.items()
+            for name, node in self._nodes.items()
         }
-        between = self._said.peers.between
+        separator = self._file.peers.separator
         return {
             "host": host,
             "sid": str(self._nodes[host].sid),
             "address": self._nodes[host].address,
             "id": self.identity(host),
             "first": next(iter(self._nodes.values())).address,
-            "peers": between.join(listed.values()),
-            "others": between.join(peer for name, peer in listed.items() if name != host),
+            "peers": separator.join(peers.values()),
+            "others": separator.join(peer for name, peer in peers.items() if name != host),
         }
 
 
-def _pattern(key: str, filled: str) -> Pattern:
-    """Raises UsageError: the values of placeholders can spoil a pattern that was right without them."""
-    if filled.strip() and (why := next(wrong(key, filled), "")):
-        raise UsageError(f"with its placeholders filled in, it {why}", where=f"[says] {key}")
-    return Pattern(filled)
+def _pattern(key: str, text: str) -> Pattern:
+    """Raises UsageError, because the value of a placeholder can break a valid pattern."""
+    if text.strip() and (problem := next(problems(key, text), "")):
+        raise UsageError(f"with its placeholders filled in, it {problem}", where=f"[patterns] {key}")
+    return Pattern(text)
 
 
-def _fill(text: str, values: Mapping[str, str], written: Callable[[str], str] = str) -> str:
-    """The text with the placeholders that have a value."""
-    return _PLACEHOLDER.sub(lambda found: written(values[found[1]]) if found[1] in values else found[0], text)
+def _fill(text: str, values: Mapping[str, str], quote: Callable[[str], str] = str) -> str:
+    """Replace the placeholders that have a value."""
+    return _PLACEHOLDER.sub(lambda match: quote(values[match[1]]) if match[1] in values else match[0], text)

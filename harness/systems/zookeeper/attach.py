@@ -1,7 +1,7 @@
-"""ZooKeeper's own configuration, read from servers that run already: who takes part, where, and with which limits.
+"""Reads the configuration of ZooKeeper servers that are already running: members, addresses and timeouts.
 
-The path of `zoo.cfg` is the last word of the server's command, as `zkServer.sh` and every unit write it.  `srvr`, the
-four-letter word that ZooKeeper answers by default, says who leads just now.
+The path of `zoo.cfg` is the last argument of the server's command, as `zkServer.sh` and systemd units write it.
+`srvr`, the only four-letter word that ZooKeeper allows by default, shows who leads right now.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from onethrone.harness import UsageError
 from onethrone.harness.systems.attached import ConfiguredServers, RunningServer
 from onethrone.harness.systems.base import StateReport
-from onethrone.harness.systems.unreadable_log import UnreadableLog
+from onethrone.harness.systems.log_parsing import UnreadableLog
 from onethrone.harness.systems.zookeeper import srvr
 from onethrone.harness.systems.zookeeper.log import DEFAULT_LAYOUT, unknown_layout
 from onethrone.harness.systems.zookeeper.release import ReleaseSettings
@@ -23,31 +23,21 @@ _SERVER = re.compile(
     r"(?P<address>\[[^]]+\]|[^:;|]+):(?P<quorum>\d+):(?P<election>\d+)(?::(?P<role>\w+))?(?:;(?:.*:)?(?P<client>\d+))?"
 )
 
-HERE = "[attach]"
+WHERE = "[attach]"
 MAIN = ".QuorumPeerMain"
-"""How the class ends that every server of an ensemble runs."""
+"""The suffix of the main class of every server in an ensemble."""
 
 Config = dict[str, str]
 
 
 def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-    """See `harness.systems.attached.SupportsAttach`."""
+    """Implements `SupportsAttach`."""
     configs = {host: _config(server) for host, server in servers.items()}
     sids = {host: _sid(servers[host], config) for host, config in configs.items()}
     first, config = next(iter(configs.items()))
     members = dict(_member(first, key, value) for key, value in config.items() if key.startswith("server."))
     hosts = {sid: host for host, sid in sids.items()}
-    for host, sid in sids.items():
-        if hosts[sid] != host:
-            raise UsageError(f"{host} and {hosts[sid]} are both server {sid}", where=HERE)
-        if sid not in members:
-            raise UsageError(f"{host} is server {sid}, which the configuration of {first} does not have", where=HERE)
-    if missing := [f"server {sid} ({members[sid]['address']})" for sid in members if sid not in hosts]:
-        raise UsageError(
-            f"the ensemble has {', '.join(missing)}, too",
-            where=HERE,
-            remedy="Name the hosts of all servers; --never HOST spares one.",
-        )
+    _check_members(first, members, sids)
     ports = members[sids[first]]
     settings = ReleaseSettings(
         tick_ms=_number(first, config, "tickTime", 3000),
@@ -59,14 +49,7 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         client_port=int(ports["client"] or _number(first, config, "clientPort", 2181)),
     )
     for host, server in servers.items():
-        port = int(members[sids[host]]["election"])
-        if port not in server.listens:
-            raise UsageError(
-                f"{host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on the "
-                f"election port {port}",
-                where=HERE,
-                remedy="Name what runs the ZooKeeper server.",
-            )
+        _check_listens(server, int(members[sids[host]]["election"]))
     _check_logs(servers)
     groups = [_group(first, key, value, hosts) for key, value in config.items() if key.startswith("group.")]
     weighted = {_natural(key[7:]): key for key in config if key.startswith("weight.")}
@@ -78,57 +61,87 @@ def configured(servers: Mapping[str, RunningServer]) -> ConfiguredServers:
         [hosts[sid] for sid, member in members.items() if member["role"].lower() == "observer"],
         groups,
         weights if groups else {},
-        {host: said for host, sid in sids.items() if (said := _said(servers[host], sid, settings.client_port))},
+        {
+            host: state
+            for host, sid in sids.items()
+            if (state := _query_state(servers[host], sid, settings.client_port))
+        },
     )
+
+
+def _check_members(first: str, members: Mapping[int, Mapping[str, str]], sids: Mapping[str, int]) -> None:
+    """Raise UsageError unless the hosts are exactly the members that the host `first` is configured with."""
+    hosts = {sid: host for host, sid in sids.items()}
+    for host, sid in sids.items():
+        if hosts[sid] != host:
+            raise UsageError(f"{host} and {hosts[sid]} are both server {sid}", where=WHERE)
+        if sid not in members:
+            raise UsageError(f"{host} is server {sid}, which the configuration of {first} does not have", where=WHERE)
+    if missing := [f"server {sid} ({members[sid]['address']})" for sid in members if sid not in hosts]:
+        raise UsageError(
+            f"the ensemble has {', '.join(missing)}, too",
+            where=WHERE,
+            remedy="Name the hosts of all servers; --never HOST spares one.",
+        )
+
+
+def _check_listens(server: RunningServer, port: int) -> None:
+    if port not in server.listens:
+        raise UsageError(
+            f"{server.host}: {server.label} is process {server.pid} ({server.argv[0]}), which does not listen on the "
+            f"election port {port}",
+            where=WHERE,
+            remedy="Name what runs the ZooKeeper server.",
+        )
 
 
 def _config(server: RunningServer) -> Config:
     """`zoo.cfg` with its dynamic part."""
-    if not any(word.endswith(MAIN) for word in server.argv):
+    if not any(argument.endswith(MAIN) for argument in server.argv):
         program = server.argv[0][:60]
         raise UsageError(
             f"{server.host}: {server.label} is process {server.pid} ({program}), which is not a ZooKeeper server",
-            where=HERE,
+            where=WHERE,
             remedy="Name what runs the server itself.",
         )
     path = server.argv[-1]
-    found = _read(server, path)
-    if dynamic := found.get("dynamicConfigFile"):
-        found |= _read(server, dynamic)
-    if not any(key.startswith("server.") for key in found):
-        raise UsageError(f"{server.host}: {path} names no servers, so {server.label} is in no ensemble", where=HERE)
-    return found
+    config = _read(server, path)
+    if dynamic := config.get("dynamicConfigFile"):
+        config |= _read(server, dynamic)
+    if not any(key.startswith("server.") for key in config):
+        raise UsageError(f"{server.host}: {path} names no servers, so {server.label} is in no ensemble", where=WHERE)
+    return config
 
 
 def _read(server: RunningServer, path: str) -> Config:
     try:
-        return {found.key.strip(): found.trimmed for found in properties.parse(server.read(path), path)}
+        return {entry.key.strip(): entry.trimmed for entry in properties.parse(server.read(path), path)}
     except ConfigError as error:
-        raise UsageError(f"{server.host}: {error}", where=HERE) from None
+        raise UsageError(f"{server.host}: {error}", where=WHERE) from None
 
 
 def _sid(server: RunningServer, config: Config) -> int:
     path = f"{config.get('dataDir', '')}/myid"
     text = server.read(path).decode("utf-8", "replace").strip()
     if (sid := _natural(text)) is None:
-        raise UsageError(f"{server.host}: {path} holds {text[:20]!r}, which is not a server id", where=HERE)
+        raise UsageError(f"{server.host}: {path} holds {text[:20]!r}, which is not a server id", where=WHERE)
     return sid
 
 
 def _member(host: str, key: str, value: str) -> tuple[int, dict[str, str]]:
-    sid, found = _natural(key[7:]), _SERVER.fullmatch(value)
-    if sid is None or found is None:
-        raise UsageError(f"{host}: {key}={value[:80]} is not understood", where=HERE)
-    return sid, found.groupdict(default="")
+    sid, match = _natural(key[7:]), _SERVER.fullmatch(value)
+    if sid is None or match is None:
+        raise UsageError(f"{host}: {key}={value[:80]} is not understood", where=WHERE)
+    return sid, match.groupdict(default="")
 
 
 def _group(host: str, key: str, value: str, hosts: Mapping[int, str]) -> list[str]:
-    found = []
+    members = []
     for text in properties.split(value, ":"):
         if (sid := _natural(text)) is None or sid not in hosts:
-            raise UsageError(f"{host}: {key} names {text[:20]!r}, which is not a server of the ensemble", where=HERE)
-        found.append(hosts[sid])
-    return found
+            raise UsageError(f"{host}: {key} names {text[:20]!r}, which is not a server of the ensemble", where=WHERE)
+        members.append(hosts[sid])
+    return members
 
 
 def _natural(text: str) -> int | None:
@@ -140,18 +153,18 @@ def _natural(text: str) -> int | None:
 def _number(host: str, config: Config, key: str, default: int) -> int:
     text = config.get(key) or str(default)
     if (number := _natural(text)) is None:
-        raise UsageError(f"{host}: {key}={text[:20]} is not a number", where=HERE)
+        raise UsageError(f"{host}: {key}={text[:20]} is not a number", where=WHERE)
     return number
 
 
-def _said(server: RunningServer, sid: int, port: int) -> StateReport | None:
+def _query_state(server: RunningServer, sid: int, port: int) -> StateReport | None:
     return srvr.parse(server.query(port, srvr.WORD), str(sid))
 
 
 def _check_logs(servers: Mapping[str, RunningServer]) -> None:
-    """Raises UnreadableLog unless the reader knows the layout of every server's log.
+    """Raise UnreadableLog unless the parser knows the layout of every server's log.
 
-    `srvr` gives a run its first states, so nothing else would show before the first fault that no more will come.
+    The first states of a run come from `srvr`, so an unreadable log would otherwise go unnoticed until after a fault.
     """
     samples = {host: unknown_layout(server.backlog()) for host, server in servers.items()}
     if unknown := {host: sample for host, sample in samples.items() if sample}:

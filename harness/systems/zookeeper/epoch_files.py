@@ -1,4 +1,4 @@
-"""The files in which servers of ZooKeeper's kind keep their epochs, and what they hold."""
+"""The files in which ZooKeeper and our own server store their epochs."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ ACCEPTED, CURRENT = "data/version-2/acceptedEpoch", "data/version-2/currentEpoch
 
 
 def read(files: Mapping[str, bytes]) -> Iterator[StoredState]:
-    """One number in ASCII each.  A server takes a missing file for one that it has not written yet, so that is unknown.
+    """Each file holds one number in ASCII.  A missing file may not have been written yet, so its epoch is unknown.
 
-    To whom an epoch was granted is in no file.
+    No file records to whom an epoch was granted.
     """
     yield StoredState(_epoch(files.get(ACCEPTED)), _epoch(files.get(CURRENT)))
 

@@ -1,15 +1,15 @@
-"""What ZooKeeper itself reports as wrong, out of its log.
+"""Finds the errors that ZooKeeper reports in its log.
 
-The model.  A line of its log may have an exception on the line below, and then the places where it was thrown.  Faults
-make exceptions of I/O all day long (connections end), and those say nothing.  A complaint is what is left:
+The model.  An entry of the log may be followed by an exception and its stack trace.  Faults break connections all the
+time, so I/O exceptions mean nothing.  These are reported as errors:
 
 *   a line with any other exception, such as a NullPointerException in synchronization (ZOOKEEPER-4394, 4409);
 *   an ERROR or FATAL line that has no exception;
-*   the WARN line that tells of a transaction log that is written out of order.
+*   the WARN line about a transaction log that is written out of order.
 
-Complaints are never judged, and always shown.  Their *signature* is the same for the same trouble: the exception and
-the first method of ZooKeeper's that it left, a phrase for known damage (`DAMAGE`), or else the class that logged it and
-its message, with N for every number.  Their number is bounded (`harness.systems.error_signatures`).
+Reported errors are always shown, and never judged.  Their *signature* is the exception and the innermost ZooKeeper
+method in its trace, a phrase for known damage (`DAMAGE`), or else the logging class and its message, with N for every
+number.  Their number is limited (`harness.systems.log_parsing`).
 
 Example: the lines
 
@@ -26,29 +26,26 @@ import re
 from dataclasses import dataclass
 
 from onethrone.harness.systems.base import HostTime, ReportedError
-from onethrone.harness.systems.error_signatures import LENGTH_MAX, SignatureLimiter, without_numbers
-
-LINE_MAX = 500
-"""Maximum number of characters that are kept of the line that complains."""
+from onethrone.harness.systems.log_parsing import ErrorLimiter, without_numbers
 
 DAMAGE = (
     (re.compile(r"Current zxid \S+ is <= "), "write out of order"),
     (re.compile(r"\S+\(highestZxid\) > \S+\(next log\)"), "transaction out of order in the log at a start"),
     (re.compile(r"First digest mismatch on txn"), "digest mismatch"),
 )
-"""By what the message begins with.  The first is a WARN, the others are ERROR lines."""
+"""By the start of the message.  The first is a WARN, the others are ERROR lines."""
 
 _EXCEPTION = re.compile(r"(?:[\w$]+\.)+(?P<name>[\w$]*(?:Exception|Error))\b")
-_PLACE = re.compile(r"\s+at (?:[\w.@-]+/)?org\.apache\.(?:zookeeper|jute)\.(?:\w+\.)*(?P<method>[\w$]+\.[\w$<>]+)\(")
-_OF_FAULTS = re.compile(r"java\.(?:io|net|nio)\.|java\.lang\.InterruptedException|javax\.(?:net|management)\.")
-"""What lost connections do; and that a bean of JMX is registered already, which it is after each of the others."""
+_FRAME = re.compile(r"\s+at (?:[\w.@-]+/)?org\.apache\.(?:zookeeper|jute)\.(?:\w+\.)*(?P<method>[\w$]+\.[\w$<>]+)\(")
+_CAUSED_BY_FAULTS = re.compile(r"java\.(?:io|net|nio)\.|java\.lang\.InterruptedException|javax\.(?:net|management)\.")
+"""Exceptions from lost connections, and the duplicate JMX registration that follows each of them."""
 _SHUTDOWN = "java.lang.Exception: shutdown "
 """Old releases log a stack trace whenever a leader or a follower gives up its role."""
 
 
 @dataclass
-class _Said:
-    """A line of the log whose exception may follow."""
+class _Entry:
+    """An entry of the log, which an exception may follow."""
 
     at: HostTime
     level: str
@@ -59,42 +56,41 @@ class _Said:
     harmless: bool = False
 
 
-class ErrorLines:
-    """Fed a server's log, a line at a time.  A complaint is complete when the next line shows that nothing follows."""
+class ErrorDetector:
+    """Takes a server's log line by line.  An error is reported once the next line shows that it is complete."""
 
     def __init__(self) -> None:
-        self._said: _Said | None = None
-        self._signatures = SignatureLimiter()
+        self._entry: _Entry | None = None
+        self._errors = ErrorLimiter()
 
-    def line(self, at: HostTime, level: str, source: str, message: str, line: str) -> ReportedError | None:
-        """A line of its own.  What complains is the one before."""
-        before, self._said = self._said, _Said(at, level, source, message, line)
-        if before is None or before.harmless:
+    def entry(self, at: HostTime, level: str, source: str, message: str, line: str) -> ReportedError | None:
+        """Take the first line of an entry.  Any error that is returned belongs to the previous entry."""
+        previous, self._entry = self._entry, _Entry(at, level, source, message, line)
+        if previous is None or previous.harmless:
             return None
-        if before.exception:
-            return self._complaint(before, f"{before.exception} in {before.source}")
-        damage = next((phrase for pattern, phrase in DAMAGE if pattern.match(before.message)), None)
-        if damage or before.level in ("ERROR", "FATAL"):
-            return self._complaint(before, damage or without_numbers(f"{before.source}: {before.message}"))
+        if previous.exception:
+            return self._report(previous, f"{previous.exception} in {previous.source}")
+        damage = next((phrase for pattern, phrase in DAMAGE if pattern.match(previous.message)), None)
+        if damage or previous.level in ("ERROR", "FATAL"):
+            return self._report(previous, damage or without_numbers(f"{previous.source}: {previous.message}"))
         return None
 
-    def below(self, text: str) -> ReportedError | None:
-        """A line that goes on with the one before."""
-        said = self._said
-        if said is None or said.harmless:
+    def continuation(self, text: str) -> ReportedError | None:
+        """Take a line that continues the current entry."""
+        entry = self._entry
+        if entry is None or entry.harmless:
             return None
-        if not said.exception:
+        if not entry.exception:
             exception = _EXCEPTION.match(text)
             if exception is not None:
-                said.exception, said.line = exception["name"], text
-                said.harmless = _OF_FAULTS.match(text) is not None or text.startswith(_SHUTDOWN)
+                entry.exception, entry.line = exception["name"], text
+                entry.harmless = _CAUSED_BY_FAULTS.match(text) is not None or text.startswith(_SHUTDOWN)
             return None
-        place = _PLACE.match(text)
-        if place is None:
+        frame = _FRAME.match(text)
+        if frame is None:
             return None
-        self._said = None
-        return self._complaint(said, f"{said.exception} in {place['method']}")
+        self._entry = None
+        return self._report(entry, f"{entry.exception} in {frame['method']}")
 
-    def _complaint(self, said: _Said, signature: str) -> ReportedError | None:
-        signature = signature[:LENGTH_MAX]
-        return ReportedError(said.at, signature, said.line[:LINE_MAX]) if self._signatures.admit(signature) else None
+    def _report(self, entry: _Entry, signature: str) -> ReportedError | None:
+        return next(iter(self._errors.report(entry.at, signature, entry.line)), None)

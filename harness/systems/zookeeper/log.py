@@ -1,10 +1,10 @@
-"""The log of Apache ZooKeeper, 3.4 to 3.9, read as statements.
+"""Parses the log of Apache ZooKeeper, 3.4 to 3.9.
 
 The model.  ZooKeeper does not report its transitions, but it logs them, and with four of its loggers turned up the log
-says all that a `state` op holds (protocol section 8):
+has everything that a `state` op holds (protocol section 8):
 
 ========================================  =============================================================================
-line                                      what it says
+line                                      meaning
 ========================================  =============================================================================
 `Peer state changed: leading - discovery` role and phase; the bare `leading` and `following`: that it was elected
 `Starting quorum peer, myid=1`            a new process: the op `started`, without its process id
@@ -21,8 +21,8 @@ line                                      what it says
 `Shutdown called. For the reason R`       why a leader ended; a follower's reason is its exception's first line
 ========================================  =============================================================================
 
-The first statement of a process is its first own vote: from then on it can take part.  A JVM boots for up to ten
-seconds before that.  An observer sends itself no vote, so its first statement is its first role.
+The first report of a process is its own first vote: from then on it can take part.  A JVM boots for up to ten
+seconds before that.  An observer sends itself no vote, so its first report is its first role.
 
 What is not known is null: after a start, the accepted epoch until the first LEADERINFO.  The epochs in the acks of
 others are not known either: their zxids are in the evidence as `acked_zxids`, and only our own pair is in `epoch_acks`.
@@ -30,9 +30,9 @@ others are not known either: their zxids are in the evidence as `acked_zxids`, a
 when a quorum has acknowledged the epoch), the epoch is known, and the acks of a quorum of voters (or `Have quorum`)
 were logged.  Threads log in any order, so this is up to some milliseconds after the fact.
 
-The threads of a reign (`LearnerHandler-/address:port` and `Sender-/address:port`) outlive it: what a connection of the
-reign before still logs says nothing of this one, nor does a NEWLEADER of an epoch that is not above those of all reigns
-before.  `Have quorum` comes from the leader's own thread, and always counts.
+A leader's threads (`LearnerHandler-/address:port` and `Sender-/address:port`) outlive its leadership.  So we ignore
+lines from a connection of the previous leadership, and a NEWLEADER whose epoch is not above every epoch that this
+server has led.  `Have quorum` comes from the leader's own thread, and always counts.
 
 Votes.  A server grants an epoch when it raises its accepted epoch to it.  It may acknowledge the same epoch again, even
 to another leader; that counts towards no quorum, but the log looks the same.  So `granted` needs an epoch above the one
@@ -40,22 +40,20 @@ that is known to be on disk.  That one is known after each acceptance, and after
 server logs when it is new or has lost the file.  It is unknown wherever the server may have written an epoch without
 logging it: after a start, after an unreadable line, and after a role that ended before an epoch was accepted.
 
-Layouts.  Of a line, only its *envelope* differs: that of log4j with and without `[myid:1]`, that of logback (whose
-class is `o.a.z.s.q.Learner$LeaderConnector@384`), and those of Kafka, Hadoop and HBase.  Docker, Docker Compose and
-journald put something before it.
-`tests/harness/systems/zookeeper/logs/` has samples.
-The class counts without its package and without
-its inner classes.  Up to 3.5.9 there are no phases (`FOLLOWING` is all), so a follower's is unknown.  Without the TRACE
-lines a follower's epoch is unknown.
+Layouts.  Only the *envelope* of a line (time, level, thread, class) differs between layouts.  We parse log4j's with and
+without `[myid:1]`, logback's (whose class is `o.a.z.s.q.Learner$LeaderConnector@384`), and those of Kafka, Hadoop and
+HBase.  Docker, Docker Compose and journald add a prefix.  `tests/harness/systems/zookeeper/logs/` has samples.  We
+ignore a class's package and inner classes.  Up to 3.5.9 the log has no phases, only `FOLLOWING`, so a follower's phase
+is unknown.  Without the TRACE lines its epoch is unknown.
 
 A kill cuts a line, and the next process appends to it.  Such a line has a second envelope inside.  It is unreadable:
-nobody knows whose its parts are.  So is a line with a message that quotes an envelope (a client may choose a znode's
-path), and in either case nothing is believed of it.
+we cannot tell which process wrote which part.  So is a line whose message quotes an envelope (a client may choose a
+znode's path).  In either case we use nothing from it.
 
 Time.  A line carries the wall clock that the JVM sees, cut to a millisecond: what happened lies within the millisecond
-after it.  The statement's `wall_ns` is the middle of that, its `error_ns` half a millisecond; whoever maps the host's
+after it.  The report's `wall_ns` is the middle of that, its `error_ns` half a millisecond; whoever maps the host's
 wall clock to the run's adds the error of that mapping.  While a clock fault is in force on the server, `wall_ns` is the
-false clock's, and only the time at which the line was read bounds it.
+skewed clock's, and only the time at which the line was read bounds it.
 """
 
 from __future__ import annotations
@@ -76,8 +74,8 @@ from onethrone.harness.systems.base import (
     StateReport,
     UnreadableLine,
 )
-from onethrone.harness.systems.unreadable_log import sample_line
-from onethrone.harness.systems.zookeeper.error_lines import ErrorLines
+from onethrone.harness.systems.log_parsing import sample_line, unix_ns
+from onethrone.harness.systems.zookeeper.error_lines import ErrorDetector
 from onethrone.harness.systems.zookeeper.settings import ZooKeeperSettings
 
 LOG = "server.log"
@@ -101,15 +99,15 @@ _ENVELOPE = re.compile(
     rf"(?P<time>{_TIME}) (?:\[myid:\d*\] )?- +(?P<level>[A-Z]+) +"
     r"\[(?P<thread>.*?):(?P<source>[\w.$]+)(?:@\d+)?\] - (?P<message>.*)"
 )
-_KAFKAS = re.compile(
+_KAFKA_ENVELOPE = re.compile(
     rf"\[?(?P<time>{_TIME})\]? (?P<level>{_LEVEL}) (?P<message>.*) \((?P<source>[\w.$]+)\)(?: \[(?P<thread>.*)\])?$"
 )
-_HADOOPS = re.compile(
+_HADOOP_ENVELOPE = re.compile(
     rf"(?P<time>{_TIME}) (?P<level>{_LEVEL}) +(?:\[(?P<thread>.*?)\] +)?(?P<source>(?:\w+\.)*[A-Z][\w$]*)(?::| +-) "
     r"(?P<message>.*)"
 )
 _ROLE_LINE = re.compile(r"\b(?:LOOKING|FOLLOWING|LEADING|OBSERVING)\b")
-_ANOTHER = re.compile(rf"{_TIME}(?: \[myid:\d*\])? - +[A-Z]+ +\[|{_TIME}\]? {_LEVEL} ")
+_NESTED_ENVELOPE = re.compile(rf"{_TIME}(?: \[myid:\d*\])? - +[A-Z]+ +\[|{_TIME}\]? {_LEVEL} ")
 """The beginning of an envelope, where none should begin."""
 _NOTIFICATION = re.compile(
     r"Notification: my state:(?P<mine>[A-Z]+); n\.sid:(?P<sid>-?\d+), n\.state:(?P<state>[A-Z]+), "
@@ -125,7 +123,7 @@ _PEER_STATE = re.compile(
     r"Peer state changed: (?P<role>\w+)(?: - (?P<phase>discovery|synchronization|broadcast))?(?: - \w+)?$"
 )
 """The last word is the mode of a synchronization, such as `diff`.  One that failed leaves it behind in later states."""
-_PACKET = re.compile(r"(?P<way>[io]) (?P<type>\w+) (?P<zxid>[0-9a-f]+) ")
+_PACKET = re.compile(r"(?P<direction>[io]) (?P<type>\w+) (?P<zxid>[0-9a-f]+) ")
 _SYNCHRONIZING = re.compile(
     r"Synchronizing with (?:Learner|Follower) sid: (?P<sid>\d+) .*peerLastZxid=(?P<zxid>0x[0-9a-f]+)"
 )
@@ -139,27 +137,27 @@ _ROLES: dict[str, Role] = {
     "leading": "LEADING",
     "observing": "OBSERVING",
 }
-_ENDED = ("Exception when following the leader", "Exception when observing the leader", "Unexpected exception")
+_ROLE_LOST = ("Exception when following the leader", "Exception when observing the leader", "Unexpected exception")
 
 
 class ZooKeeperLog:
-    """Reads one server's log, line by line, through its restarts (protocol section 8)."""
+    """Parses one server's log, across its restarts (protocol section 8)."""
 
     path = LOG
 
     def __init__(self, settings: ZooKeeperSettings, ensemble: Ensemble, host: str) -> None:
-        places = ensemble.nodes
-        self._sid = places[host].sid
-        self._sid_by_address = {f"{p.address}:{settings.quorum_port}": p.sid for p in places.values()}
-        voters = {place.sid for place in places.values() if place.host not in ensemble.observers}
+        nodes = ensemble.nodes
+        self._sid = nodes[host].sid
+        self._sid_by_address = {f"{node.address}:{settings.quorum_port}": node.sid for node in nodes.values()}
+        voters = {node.sid for node in nodes.values() if node.host not in ensemble.observers}
         self._observes = host in ensemble.observers
-        weights = {places[host].sid: weight for host, weight in ensemble.weights.items()}
+        weights = {nodes[host].sid: weight for host, weight in ensemble.weights.items()}
         self._quorum = Quorum(voters, [ensemble.sids(group) for group in ensemble.groups], weights)
-        self._said: dict[str, Any] = {}
-        self._complaints = ErrorLines()
-        self._start()
+        self._last_value: dict[str, Any] = {}
+        self._errors = ErrorDetector()
+        self._reset()
 
-    def _start(self) -> None:
+    def _reset(self) -> None:
         self._role: Role = "LOOKING"
         self._phase: str | None = "election"
         self._has_role = False
@@ -174,12 +172,12 @@ class ZooKeeperLog:
         self._current: int | None = None
         self._last_zxid: int | None = None
         self._epoch: int | None = None
-        self._coming_epoch: int | None = None
-        self._reigned = -1
-        """The highest epoch of the reigns before."""
+        self._pending_epoch: int | None = None
+        self._previous_epoch = -1
+        """The highest epoch of this process's earlier leaderships."""
         self._learners: set[str] = set()
         self._learners_before: set[str] = set()
-        """The connections of this reign, and of the one before, by their addresses and ports."""
+        """The connections of this leadership and of the previous one, as address and port."""
         self._evidence: dict[str, Any] = {}
         self._acks: dict[str, int] = {}
         self._newleader_acks: set[int] = set()
@@ -190,9 +188,9 @@ class ZooKeeperLog:
         self._exception_follows = False
 
     def parse(self, line: str) -> Iterator[ServerReport]:
-        """See `harness.systems.base.LogParser`."""
-        line, envelope = _unwrapped(line)
-        if _ANOTHER.search(line, envelope.end("time") if envelope is not None else 1):
+        """Implements `LogParser`."""
+        line, envelope = _split_envelope(line)
+        if _NESTED_ENVELOPE.search(line, envelope.end("time") if envelope is not None else 1):
             self._on_disk = None
             yield UnreadableLine(line, "a line inside a line: the first was cut off, or its message quotes a log")
             return
@@ -200,20 +198,24 @@ class ZooKeeperLog:
             if self._exception_follows and line.strip():
                 self._reason += f": {line.strip()}"
                 self._exception_follows = False
-            if complaint := self._complaints.below(line):
-                yield complaint
+            if error := self._errors.continuation(line):
+                yield error
             return
         self._exception_follows = False
         try:
-            at = HostTime(wall_ns=_wall_ns(envelope["time"]) + 500_000, error_ns=500_000)
+            # The JVM runs in UTC.
+            at = HostTime(
+                wall_ns=unix_ns(datetime.fromisoformat(envelope["time"]).replace(tzinfo=UTC)) + 500_000,
+                error_ns=500_000,
+            )
         except ValueError:
-            return  # looks like a time, and is none: part of some longer text
+            return  # not a valid time, so it is part of some longer text
         source, message = envelope["source"].rsplit(".", 1)[-1].split("$", 1)[0], envelope["message"]
-        if complaint := self._complaints.line(at, envelope["level"], source, message, line):
-            yield complaint
+        if error := self._errors.entry(at, envelope["level"], source, message, line):
+            yield error
         if source == "QuorumPeerMain" and message.startswith("Starting quorum peer"):
-            self._said = {}
-            self._start()
+            self._last_value = {}
+            self._reset()
             yield ProcessStarted(at, {"sid": self._sid})
             return
         rule = getattr(self, f"_read_{source.lower()}", None)
@@ -232,8 +234,8 @@ class ZooKeeperLog:
             self._last_zxid = _signed(loaded["zxid"])
 
     def _read_quorumpeer(self, message: str, thread: str) -> None:
-        if message in _ENDED:
-            self._ended(message)
+        if message in _ROLE_LOST:
+            self._role_lost(message)
         elif message == "LOOKING":
             self._looking()
         elif created := _NO_FILE.match(message):
@@ -241,24 +243,28 @@ class ZooKeeperLog:
         elif state := _PEER_STATE.match(message):
             self._peer_state(_ROLES[state["role"]], state["phase"] or "discovery")
         elif self._role == "LOOKING" and message in ("FOLLOWING", "LEADING", "OBSERVING"):
-            self._peer_state(_ROLES[message.lower()], None)  # up to 3.5.9; later versions have said it before
+            self._peer_state(_ROLES[message.lower()], None)  # up to 3.5.9; later versions have logged it already
 
     def _read_fastleaderelection(self, message: str, thread: str) -> None:
-        note = _NOTIFICATION.match(message) or _NOTIFICATION_TO_3_5.match(message)
-        if note is None or note["mine"] != "LOOKING" or self._role != "LOOKING":
+        notification = _NOTIFICATION.match(message) or _NOTIFICATION_TO_3_5.match(message)
+        if notification is None or notification["mine"] != "LOOKING" or self._role != "LOOKING":
             return
-        vote = {"leader": int(note["leader"]), "zxid": _signed(note["zxid"]), "round": _signed(note["round"])}
-        vote["epoch"] = _signed(note["epoch"])
-        sid = int(note["sid"])
-        self._votes[sid] = {**vote, "state": note["state"]}
+        vote = {
+            "leader": int(notification["leader"]),
+            "zxid": _signed(notification["zxid"]),
+            "round": _signed(notification["round"]),
+        }
+        vote["epoch"] = _signed(notification["epoch"])
+        sid = int(notification["sid"])
+        self._votes[sid] = {**vote, "state": notification["state"]}
         if sid == self._sid:
             self._round, self._vote = vote["round"], vote
             if vote["leader"] == sid:
                 self._current, self._last_zxid = vote["epoch"], vote["zxid"]
 
     def _read_learner(self, message: str, thread: str) -> None:
-        if message in _ENDED:
-            self._ended(message)
+        if message in _ROLE_LOST:
+            self._role_lost(message)
         elif connected := _CONNECTED.match(message):
             self._leader = self._sid_by_address.get(connected["address"], self._leader)
         elif packet := _PACKET.match(message):
@@ -266,10 +272,10 @@ class ZooKeeperLog:
             if packet["type"] == "UNKNOWN17":
                 self._epoch = zxid >> 32
             elif packet["type"] == "NEWLEADER":
-                self._coming_epoch = zxid >> 32
+                self._pending_epoch = zxid >> 32
                 if self._phase is None:  # up to 3.5.9 no phase says that ACKEPOCH was sent
-                    self._accepts(self._coming_epoch)
-            elif packet["type"] in ("PROPOSAL", "SNAP") and packet["way"] == "i":
+                    self._accept(self._pending_epoch)
+            elif packet["type"] in ("PROPOSAL", "SNAP") and packet["direction"] == "i":
                 self._last_zxid = zxid
 
     _read_follower = _read_observer = _read_learner  # the default layout names the calling class, not the logger
@@ -283,13 +289,13 @@ class ZooKeeperLog:
         if synchronizing := _SYNCHRONIZING.match(message):
             self._acks[synchronizing["sid"]] = _signed(synchronizing["zxid"])
             if self._epoch is not None:
-                self._leads(self._epoch)
+                self._lead(self._epoch)
         elif message.startswith("Received NEWLEADER-ACK message from "):
             self._newleader_acks.add(int(message.rsplit(" ", 1)[1]))
-        elif (packet := _PACKET.match(message)) and packet["way"] == "o" and self._role == "LEADING":
+        elif (packet := _PACKET.match(message)) and packet["direction"] == "o" and self._role == "LEADING":
             epoch = _signed(packet["zxid"]) >> 32
-            if packet["type"] == "NEWLEADER" and epoch > self._reigned:
-                self._leads(epoch)
+            if packet["type"] == "NEWLEADER" and epoch > self._previous_epoch:
+                self._lead(epoch)
             elif packet["type"] == "PROPOSAL":
                 self._last_zxid = _signed(packet["zxid"])
 
@@ -303,19 +309,19 @@ class ZooKeeperLog:
             self._newleader_acks |= sids
             self._phase = self._phase and "synchronization"
             self._quorum_logged = True
-            self._leads(_signed(quorum["zxid"]) >> 32)
+            self._lead(_signed(quorum["zxid"]) >> 32)
             self._last_zxid = _signed(quorum["zxid"])
 
     # ---- transitions ---------------------------------------------------------------------------------------------
 
-    def _ended(self, message: str) -> None:
+    def _role_lost(self, message: str) -> None:
         self._reason = message
         self._exception_follows = True
 
     def _looking(self) -> None:
         self._has_role = True
         if self._role == "LEADING":
-            self._reigned = max(self._reigned, self._epoch or 0)
+            self._previous_epoch = max(self._previous_epoch, self._epoch or 0)
             self._learners_before, self._learners = self._learners, set()
         if self._role != "LOOKING" and self._phase != "discovery" and self._epoch is None:
             self._accepted = self._current = None  # it took part in an epoch that was not logged
@@ -323,7 +329,7 @@ class ZooKeeperLog:
             self._role, self._votes = "LOOKING", {}
             if self._on_disk != self._epoch:
                 self._on_disk = None
-        self._phase, self._leader, self._epoch, self._coming_epoch = "election", None, None, None
+        self._phase, self._leader, self._epoch, self._pending_epoch = "election", None, None, None
         self._acks, self._newleader_acks = {}, set()
         self._quorum_logged = self._established = False
 
@@ -336,15 +342,15 @@ class ZooKeeperLog:
         self._role, self._phase, self._has_role = role, phase, True
         if role == "LEADING":
             if phase == "synchronization" and self._epoch is not None:
-                self._leads(self._epoch)
+                self._lead(self._epoch)
             elif phase == "broadcast":
                 self._evidence = {"newleader_acks": sorted(self._newleader_acks)}
                 self._reason = "a quorum acknowledged NEWLEADER"
             return
         if phase in ("synchronization", "broadcast") and self._epoch is not None:
-            self._accepts(self._epoch)  # ACKEPOCH was sent: it is on disk
-        if phase == "synchronization" and self._coming_epoch is not None:
-            self._current = self._coming_epoch
+            self._accept(self._epoch)  # ACKEPOCH was sent: it is on disk
+        if phase == "synchronization" and self._pending_epoch is not None:
+            self._current = self._pending_epoch
             self._reason = "NEWLEADER was acknowledged"
         elif phase == "broadcast":
             self._reason = "UPTODATE came"
@@ -365,14 +371,14 @@ class ZooKeeperLog:
         self._own = [self._current, self._last_zxid]
         self._reason = "a quorum voted so"
 
-    def _accepts(self, epoch: int) -> None:
+    def _accept(self, epoch: int) -> None:
         if self._on_disk is not None and epoch > self._on_disk and self._leader is not None:
             self._granted = GrantedEpoch(epoch, str(self._leader))
         self._on_disk = self._accepted = max(epoch, self._accepted or 0)
 
-    def _leads(self, epoch: int) -> None:
+    def _lead(self, epoch: int) -> None:
         self._epoch = epoch
-        self._accepts(epoch)
+        self._accept(epoch)
         if self._phase not in ("synchronization", "broadcast") and not self._quorum_logged:
             return
         self._current = epoch
@@ -405,10 +411,10 @@ class ZooKeeperLog:
             "epoch": self._epoch,
             "established": self._established,
         }
-        takes_part = self._has_role if self._observes else self._vote is not None
-        if value == self._said or not takes_part:
+        participates = self._has_role if self._observes else self._vote is not None
+        if value == self._last_value or not participates:
             return None
-        self._said = dict(value)
+        self._last_value = dict(value)
         evidence, self._evidence = self._evidence, {}
         reason, self._reason = self._reason, ""
         return {**value, "last_zxid": self._last_zxid, "evidence": evidence, "reason": reason}
@@ -421,23 +427,17 @@ def unknown_layout(lines: Sequence[str]) -> str:
     then any line in a known layout is enough.
     """
     deciding = [line for line in lines if _ROLE_LINE.search(line)][-3:] or lines
-    return "" if any(_unwrapped(line)[1] for line in deciding) else sample_line(deciding)
+    return "" if any(_split_envelope(line)[1] for line in deciding) else sample_line(deciding)
 
 
-def _unwrapped(line: str) -> tuple[str, re.Match[str] | None]:
+def _split_envelope(line: str) -> tuple[str, re.Match[str] | None]:
     """The line without what Docker or journald put before it, and its envelope if the layout is known."""
     prefix = _PREFIX.match(line)
     line = line[prefix.end() :] if prefix is not None else line
-    return line, _ENVELOPE.match(line) or _KAFKAS.match(line) or _HADOOPS.match(line)
+    return line, _ENVELOPE.match(line) or _KAFKA_ENVELOPE.match(line) or _HADOOP_ENVELOPE.match(line)
 
 
 def _signed(text: str) -> int:
     """A hexadecimal number of 64 bits, two's complement, as ZooKeeper prints its longs."""
     number = int(text, 16)
     return number - (1 << 64) if number >= 1 << 63 else number
-
-
-def _wall_ns(text: str) -> int:
-    """Nanoseconds since the epoch of a log line's time; the JVM runs in UTC.  Raises ValueError."""
-    moment = datetime.fromisoformat(text).replace(tzinfo=UTC)
-    return int(moment.timestamp()) * 1_000_000_000 + moment.microsecond * 1000

@@ -32,9 +32,9 @@ DEBIAN = tuple(
         "commons-cli",
     )
 )
-"""Named one by one: a wildcard brings four SLF4J bindings, and which one wins (one of them logs nothing) is chance."""
+"""Named one by one: a wildcard brings four SLF4J bindings, and which one wins (one of them logs nothing) is random."""
 
-DEBIANS_VERSION = "3.8.0"
+DEBIAN_VERSION = "3.8.0"
 
 MAX_BYTES = 200 << 20
 JARS_MAX = 500
@@ -51,18 +51,18 @@ class ReleaseSettings(ZooKeeperSettings, frozen=True, forbid_unknown_fields=True
     """A folder with the jars of a release; empty is Debian's package on the hosts."""
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.SupportsValidation`."""
-        found = list(super().problems())
+        """Implements `SupportsValidation`."""
+        problems = list(super().problems())
         try:
             if self.jars:
                 release(self.jars)
-        except NoRelease as error:
-            found.append(f"jars: {error}")
-        return found
+        except InvalidRelease as error:
+            problems.append(f"jars: {error}")
+        return problems
 
 
-class NoRelease(ValueError):
-    """The message says why the folder holds no ZooKeeper that could be run."""
+class InvalidRelease(ValueError):
+    """The folder does not hold a ZooKeeper that can be run."""
 
 
 @dataclass(frozen=True)
@@ -75,42 +75,42 @@ class Release:
 
 @cache
 def release(folder: str) -> Release:
-    """The release in a folder.  Raises NoRelease."""
-    place = Path(folder)
-    if not place.is_absolute():
-        raise NoRelease(f"give an absolute path, such as {os.path.abspath(folder)}")
+    """The release in a folder.  Raises InvalidRelease."""
+    path = Path(folder)
+    if not path.is_absolute():
+        raise InvalidRelease(f"give an absolute path, such as {os.path.abspath(folder)}")
     try:
-        jars = tuple(sorted({*place.glob("*.jar"), *place.glob("lib/*.jar")}))
+        jars = tuple(sorted({*path.glob("*.jar"), *path.glob("lib/*.jar")}))
         size = sum(jar.stat().st_size for jar in jars[:JARS_MAX])
     except OSError as error:
-        raise NoRelease(f"{folder} cannot be read: {error.strerror}") from None
+        raise InvalidRelease(f"{folder} cannot be read: {error.strerror}") from None
     if not jars:
-        raise NoRelease(f"there is no jar in {folder}; give the unpacked folder of a release")
+        raise InvalidRelease(f"there is no jar in {folder}; give the unpacked folder of a release")
     if len(jars) > JARS_MAX or size > MAX_BYTES:
-        raise NoRelease(f"{folder} has more than one release: {len(jars)} jars; give a folder with one alone")
+        raise InvalidRelease(f"{folder} has more than one release: {len(jars)} jars; give a folder with one alone")
     servers = {jar: version for jar in jars if (version := _version(jar)) is not None}
     if len(servers) != 1:
-        named = f"{len(servers)}: {', '.join(jar.name for jar in servers)}" if servers else "none"
-        raise NoRelease(f"{folder} needs one jar with ZooKeeper's server, and has {named}")
+        names = f"{len(servers)}: {', '.join(jar.name for jar in servers)}" if servers else "none"
+        raise InvalidRelease(f"{folder} needs one jar with ZooKeeper's server, and has {names}")
     if not any(jar.name.startswith(_LOGGERS) for jar in jars):
-        raise NoRelease(f"{folder} has none of {', '.join(_LOGGERS)}: its servers would log nothing")
+        raise InvalidRelease(f"{folder} has none of {', '.join(_LOGGERS)}: its servers would log nothing")
     return Release(jars, next(iter(servers.values())))
 
 
 def _version(jar: Path) -> str | None:
-    """The version of the ZooKeeper whose server is in the jar; None where there is none."""
+    """ZooKeeper's version if the jar holds its server, or else None."""
     try:
         with zipfile.ZipFile(jar) as archive:
             if _SERVER not in archive.namelist():
                 return None
             with archive.open("META-INF/MANIFEST.MF") as manifest:
-                found = _VERSION.search(manifest.read(1 << 16).decode(errors="replace"))
+                match = _VERSION.search(manifest.read(1 << 16).decode(errors="replace"))
     except KeyError:
-        found = None
+        match = None
     except (OSError, zipfile.BadZipFile) as error:
-        raise NoRelease(f"{jar} is not a jar: {error}") from None
-    found = found or _VERSION_IN_NAME.search(jar.name)
-    return found[1] if found else "unknown"
+        raise InvalidRelease(f"{jar} is not a jar: {error}") from None
+    match = match or _VERSION_IN_NAME.search(jar.name)
+    return match[1] if match else "unknown"
 
 
 LOG4J = """\

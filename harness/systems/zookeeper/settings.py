@@ -1,4 +1,4 @@
-"""What servers of ZooKeeper's kind are configured with: their settings, the bounds that follow, and their `zoo.cfg`."""
+"""The settings that ZooKeeper and our own server share, the bounds that follow from them, and `zoo.cfg`."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from onethrone.harness.systems.base import Ensemble, PromiseClaim, ServerPort
+from onethrone.harness.systems.base import Ensemble, Port, PromiseClaim, ServerPort
 from onethrone.node.properties import escaped
 
 PROTOCOL = "ZooKeeper's"
-"""Of servers with each other, and with clients: 3.4 to 3.9 are one ensemble during a rolling upgrade."""
-Port = Annotated[int, Meta(gt=0, le=65_535)]
+"""The wire protocol.  Releases 3.4 to 3.9 can share an ensemble, as they do during a rolling upgrade."""
 
 
 class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -28,26 +27,26 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     client_port: Port = 2181
 
     def problems(self) -> Sequence[str]:
-        """See `harness.systems.base.SupportsValidation`."""
+        """Implements `SupportsValidation`."""
         if len({self.quorum_port, self.election_port, self.client_port}) != 3:
             return ["quorum_port, election_port and client_port are not three different ports"]
         return []
 
     @property
     def timing(self) -> dict[str, int]:
-        """Those that a run's history names."""
-        named = ("tick_ms", "init_limit", "sync_limit", "max_notification_interval_ms")
-        return {name: getattr(self, name) for name in named}
+        """The settings that are recorded in a run's history."""
+        names = ("tick_ms", "init_limit", "sync_limit", "max_notification_interval_ms")
+        return {name: getattr(self, name) for name in names}
 
     @property
     def ports(self) -> tuple[ServerPort, ...]:
         """Where a server listens."""
-        of_peers = (self.quorum_port, self.election_port)
-        return (*map(ServerPort, of_peers), ServerPort(self.client_port, peers=False))
+        peer_ports = (self.quorum_port, self.election_port)
+        return (*map(ServerPort, peer_ports), ServerPort(self.client_port, peers=False))
 
     @property
     def detection_s(self) -> float:
-        """A follower gives its leader up `sync_limit` ticks after the last ping."""
+        """A follower abandons its leader `sync_limit` ticks after the last ping."""
         return self.sync_limit * self.tick_ms / 1000
 
     @property
@@ -75,22 +74,22 @@ class ZooKeeperSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         )
 
 
-def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, more: Mapping[str, str]) -> bytes:
-    """A server's `zoo.cfg`, with the keys of `more`; section 7 of the protocol gives their meanings."""
-    place = ensemble.nodes[host]
+def zoo_cfg(settings: ZooKeeperSettings, ensemble: Ensemble, host: str, extra: Mapping[str, str]) -> bytes:
+    """A server's `zoo.cfg`, with the keys of `extra`; section 7 of the protocol gives their meanings."""
+    node = ensemble.nodes[host]
     lines = [
         f"tickTime={settings.tick_ms}",
         f"initLimit={settings.init_limit}",
         f"syncLimit={settings.sync_limit}",
-        f"dataDir={escaped(place.directory)}/data",
+        f"dataDir={escaped(node.directory)}/data",
         f"clientPort={settings.client_port}",
         f"fastleader.maxNotificationInterval={settings.max_notification_interval_ms}",
-        *(f"{key}={value}" for key, value in more.items()),
+        *(f"{key}={value}" for key, value in extra.items()),
     ]
-    if place.address.startswith("127."):
+    if node.address.startswith("127."):
         # Several servers share this host's ports, each on a loopback address of its own.
-        lines.append(f"clientPortAddress={place.address}")
-    for other in sorted(ensemble.nodes.values(), key=lambda p: p.sid):
+        lines.append(f"clientPortAddress={node.address}")
+    for other in sorted(ensemble.nodes.values(), key=lambda peer: peer.sid):
         role = "observer" if other.host in ensemble.observers else "participant"
         address = f"[{other.address}]" if ":" in other.address else other.address
         lines.append(f"server.{other.sid}={address}:{settings.quorum_port}:{settings.election_port}:{role}")

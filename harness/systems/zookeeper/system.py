@@ -1,4 +1,4 @@
-"""Apache ZooKeeper as the system under test: Debian's package, 3.8.0, or any release that is given."""
+"""Apache ZooKeeper as the system under test: Debian's package, 3.8.0, or any release that you provide."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from onethrone.harness.systems.zookeeper import attach, epoch_files, srvr, txn_l
 from onethrone.harness.systems.zookeeper.log import LOG, ZooKeeperLog
 from onethrone.harness.systems.zookeeper.release import (
     DEBIAN,
-    DEBIANS_VERSION,
+    DEBIAN_VERSION,
     LOG4J,
     LOGBACK,
-    NoRelease,
+    InvalidRelease,
     ReleaseSettings,
     release,
 )
@@ -47,7 +47,7 @@ _JVM = (
 
 
 _ACCEPTED = (("Learner] - i UNKNOWN17 ",), ("] - Peer state changed: ", " - synchronization"))
-"""LEADERINFO came, and then ACKEPOCH was sent, which it is only when the epoch is on disk."""
+"""LEADERINFO was received, and then ACKEPOCH was sent, which happens only once the epoch is on disk."""
 _EVENTS = {
     "looking": (("QuorumPeer] - LOOKING",),),
     "elected": (("QuorumPeer] - LEADING",),),
@@ -63,7 +63,7 @@ _WITHOUT_PHASES = re.compile(r"3\.4\.|3\.5\.\d\b")
 
 
 class ZooKeeper:
-    """See `harness.systems.base.System`, and `Life` there."""
+    """Implements `System` and `Lifecycle`."""
 
     Settings = ReleaseSettings
 
@@ -74,7 +74,7 @@ class ZooKeeper:
 
     @classmethod
     def read_configuration(cls, servers: Mapping[str, RunningServer]) -> ConfiguredServers:
-        """See `harness.systems.attached.SupportsAttach`."""
+        """Implements `SupportsAttach`."""
         return attach.configured(servers)
 
     def profile(self) -> Profile:
@@ -91,7 +91,7 @@ class ZooKeeper:
             groups=True,
             settings=self._settings.timing | self._version,
             ports=self._settings.ports,
-            title=f"ZooKeeper {self._version.get('version', DEBIANS_VERSION)}",
+            title=f"ZooKeeper {self._version.get('version', DEBIAN_VERSION)}",
             protocol=PROTOCOL,
             boot_bound_s=BOOT_BOUND_S,
             detection_s=self._settings.detection_s,
@@ -100,10 +100,10 @@ class ZooKeeper:
 
     @property
     def _version(self) -> dict[str, str]:
-        """Of the jars that are given, if they can be used."""
+        """The version of the user's jars, if there are any and they are valid."""
         try:
             return {"version": release(self._jars).version} if self._jars else {}
-        except NoRelease:
+        except InvalidRelease:
             return {}
 
     def identity(self, host: str) -> str:
@@ -116,7 +116,7 @@ class ZooKeeper:
         return ZooKeeperClients(self._settings.client_port)
 
     def status(self, host: str, connect: Connect, deadline_s: float) -> list[StateReport]:
-        """See `harness.systems.base.SupportsStatus`."""
+        """Implements `SupportsStatus`."""
         state = srvr.parse(srvr.request(connect(self._settings.client_port), deadline_s), self.identity(host))
         return [] if state is None else [state]
 
@@ -124,7 +124,7 @@ class ZooKeeper:
         return {"step-down": "ZooKeeper has no way to ask its leader to step down"}
 
     def events(self) -> Mapping[str, EventLines]:
-        """See `harness.systems.base.SupportsTriggers`."""
+        """Implements `SupportsTriggers`."""
         if _WITHOUT_PHASES.match(self._version.get("version", "")):
             return {event: _EVENTS[event] for event in ("looking", "elected")}
         return _EVENTS
@@ -136,23 +136,22 @@ class ZooKeeper:
         return ("zoo.cfg", LOG)
 
     def files(self, host: str) -> dict[str, bytes]:
-        more = {
+        extra = {
             "4lw.commands.whitelist": "*",
             "admin.enableServer": "false",
             "preAllocSize": "1024",  # KiB; by default each log file takes 64 MiB at once
             "maxClientCnxns": "0",
         }
         return {
-            "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, more),
+            "zoo.cfg": zoo_cfg(self._settings, self._ensemble, host, extra),
             "log4j.properties": LOG4J.encode(),
             "logback.xml": LOGBACK.encode(),
             "data/myid": b"%d\n" % self._ensemble.nodes[host].sid,
-            **{f"jars/{jar.name}": jar.read_bytes() for jar in self._copied},
+            **{f"jars/{jar.name}": jar.read_bytes() for jar in self._jars_to_copy},
         }
 
     @property
-    def _copied(self) -> tuple[Path, ...]:
-        """The jars that the hosts get."""
+    def _jars_to_copy(self) -> tuple[Path, ...]:
         return release(self._jars).jars if self._jars else ()
 
     def data_dir(self, host: str) -> str:
@@ -162,8 +161,8 @@ class ZooKeeper:
         return txn_log.FOLDER
 
     def inspect(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
-        """See `harness.systems.base.SupportsInspection`."""
-        return txn_log.DataFolders().complaints(folders)
+        """Implements `SupportsInspection`."""
+        return txn_log.DataFolders().errors(folders)
 
     def state_files(self, host: str) -> tuple[str, ...]:
         return epoch_files.ACCEPTED, epoch_files.CURRENT
@@ -173,7 +172,7 @@ class ZooKeeper:
 
     def command(self, host: str) -> Command:
         directory = self._ensemble.nodes[host].directory
-        jars = [f"{directory}/jars/{jar.name}" for jar in self._copied] or DEBIAN
+        jars = [f"{directory}/jars/{jar.name}" for jar in self._jars_to_copy] or DEBIAN
         classpath = ":".join([directory, *jars])
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         argv = ("java", *_JVM, "-cp", classpath, main, f"{directory}/zoo.cfg")

@@ -1,4 +1,4 @@
-"""ZooKeeper's transaction logs, looked at when its servers have ended.
+"""Inspects ZooKeeper's transaction logs after its servers have stopped.
 
 The format.  `version-2/log.<hex zxid of the first transaction>`, everything big-endian (jute, `node/wire/jute.py`):
 
@@ -9,7 +9,7 @@ The format.  `version-2/log.<hex zxid of the first transaction>`, everything big
 A transaction is client int64, cxid int32, zxid int64, time int64, type int32, its record, and from 3.6 on the digest of
 the tree after it: version int32, int64.
 
-What is looked for:
+The checks:
 
 *   A server logs transactions in the order of their zxids, in each file and from one file to the next.  One that is not
     above all before it is *out of order*; it was written twice, or too late.
@@ -17,8 +17,8 @@ What is looked for:
 *   A zxid names one transaction: it is the same one wherever it was logged, with the same digest.
 *   A server refuses to start when `currentEpoch` is above `acceptedEpoch`.
 
-An entry that is cut is what a kill leaves: it ends its file, and is nothing wrong.  Bounds: the files come from hosts,
-which may hold anything.  They are read one at a time, `FILE_MAX_BYTES` of each, and an entry never allocates more than
+A kill can leave a truncated entry at the end of a file, which is not an error.  The files come from hosts, which are
+not trusted.  We read them one at a time, at most `FILE_MAX_BYTES` of each, and an entry never allocates more than
 its file has.
 """
 
@@ -41,7 +41,7 @@ DIGEST_VERSION = 2
 
 OUT_OF_ORDER = "transaction out of order in the log on disk"
 WRONG_CHECKSUM = "transaction with a wrong checksum in the log on disk"
-TWO_OF_ONE = "zxid of two different transactions in the logs on disk"
+ZXID_REUSED = "zxid of two different transactions in the logs on disk"
 TWO_DIGESTS = "transaction with two different digests in the logs on disk"
 EPOCHS = "current epoch above the accepted epoch on disk"
 NO_LOG = "file on disk that should be a transaction log"
@@ -54,15 +54,15 @@ _DIGEST = struct.Struct(">iq")
 
 
 class NotATransactionLog(ValueError):
-    """The message says why."""
+    """The file is not a transaction log."""
 
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """An entry of a log, as far as it is looked at."""
+    """The parts of a log entry that are checked."""
 
     zxid: int
-    whole: bool
+    intact: bool
     """Its checksum is right."""
     content: int
     """A checksum of what it does; the same transaction has the same, wherever it was logged."""
@@ -70,7 +70,7 @@ class Transaction:
 
 
 def transactions(data: bytes) -> Iterator[Transaction]:
-    """The entries of a log file, up to its end or to the one that was cut.  Raises NotATransactionLog."""
+    """The entries of a log file, up to its end or to a truncated entry.  Raises NotATransactionLog."""
     if not data[: _HEADER.size].strip(b"\0"):
         return  # the server was killed before it wrote the header
     if len(data) < _HEADER.size:
@@ -78,16 +78,16 @@ def transactions(data: bytes) -> Iterator[Transaction]:
     magic, version, _ = _HEADER.unpack_from(data)
     if magic != b"ZKLG" or version != 2:
         raise NotATransactionLog(f"it begins with {data[:8]!r}")
-    at = _HEADER.size
-    while at + _ENTRY.size <= len(data):
-        checksum, length = _ENTRY.unpack_from(data, at)
-        begin = at + _ENTRY.size
-        at = begin + length + 1
-        if length == 0 or at > len(data) or data[at - 1 : at] != b"B":
+    offset = _HEADER.size
+    while offset + _ENTRY.size <= len(data):
+        checksum, length = _ENTRY.unpack_from(data, offset)
+        start = offset + _ENTRY.size
+        offset = start + length + 1
+        if length == 0 or offset > len(data) or data[offset - 1 : offset] != b"B":
             return
         if length < _TRANSACTION.size:
-            raise NotATransactionLog(f"the entry at byte {begin - _ENTRY.size} has the length {length}")
-        entry = memoryview(data)[begin : begin + length]
+            raise NotATransactionLog(f"the entry at byte {start - _ENTRY.size} has the length {length}")
+        entry = memoryview(data)[start : start + length]
         digest = None
         if length >= _TRANSACTION.size + _DIGEST.size:
             digest_version, digest = _DIGEST.unpack_from(entry, length - _DIGEST.size)
@@ -104,47 +104,50 @@ class DataFolders:
     contents: dict[int, tuple[int, int | None]] = field(default_factory=dict)
     """By zxid, what the transaction does, and its digest."""
 
-    def complaints(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
-        """What is wrong, by host, each kind once with its number.  Raises OSError."""
+    def errors(self, folders: Mapping[str, Path]) -> Iterator[tuple[str, ReportedError]]:
+        """The errors of each host, each kind once with its count.  Raises OSError."""
         for host, folder in folders.items():
             counts: Counter[str] = Counter()
             first: dict[str, str] = {}
-            for signature, what in self._of_server(folder):
+            for signature, detail in self._server_problems(folder):
                 counts[signature] += 1
-                first.setdefault(signature, what)
+                first.setdefault(signature, detail)
             for signature, count in counts.items():
                 yield host, ReportedError(None, signature, first[signature], count)
 
-    def _of_server(self, folder: Path) -> Iterator[tuple[str, str]]:
+    def _server_problems(self, folder: Path) -> Iterator[tuple[str, str]]:
         logs = [(int(name[1], 16), path) for path in folder.iterdir() if (name := _LOG_NAME.fullmatch(path.name))]
         highest = -1
         for _, path in sorted(logs):
             with path.open("rb") as file:
                 data = file.read(FILE_MAX_BYTES)
             try:
-                for one in transactions(data):
-                    yield from ((signature, f"{path.name}: {what}") for signature, what in self._of_one(one, highest))
-                    highest = max(highest, one.zxid)
+                for transaction in transactions(data):
+                    yield from (
+                        (signature, f"{path.name}: {detail}")
+                        for signature, detail in self._transaction_problems(transaction, highest)
+                    )
+                    highest = max(highest, transaction.zxid)
             except NotATransactionLog as error:
                 yield NO_LOG, f"{path.name}: {error}"
         accepted, current = (_epoch(folder / name) for name in ("acceptedEpoch", "currentEpoch"))
         if accepted is not None and current is not None and current > accepted:
             yield EPOCHS, f"currentEpoch is {current}, acceptedEpoch is {accepted}"
 
-    def _of_one(self, one: Transaction, highest: int) -> Iterable[tuple[str, str]]:
-        if not one.whole:
-            return [(WRONG_CHECKSUM, f"{one.zxid:#x}")]
-        problems = [(OUT_OF_ORDER, f"{one.zxid:#x} after {highest:#x}")] if one.zxid <= highest else []
-        content, digest = self.contents.setdefault(one.zxid, (one.content, one.digest))
-        if content != one.content:
-            problems.append((TWO_OF_ONE, f"{one.zxid:#x}"))
-        elif None not in (digest, one.digest) and digest != one.digest:
-            problems.append((TWO_DIGESTS, f"{one.zxid:#x}: {digest} and {one.digest}"))
+    def _transaction_problems(self, transaction: Transaction, highest: int) -> Iterable[tuple[str, str]]:
+        if not transaction.intact:
+            return [(WRONG_CHECKSUM, f"{transaction.zxid:#x}")]
+        problems = [(OUT_OF_ORDER, f"{transaction.zxid:#x} after {highest:#x}")] if transaction.zxid <= highest else []
+        content, digest = self.contents.setdefault(transaction.zxid, (transaction.content, transaction.digest))
+        if content != transaction.content:
+            problems.append((ZXID_REUSED, f"{transaction.zxid:#x}"))
+        elif None not in (digest, transaction.digest) and digest != transaction.digest:
+            problems.append((TWO_DIGESTS, f"{transaction.zxid:#x}: {digest} and {transaction.digest}"))
         return problems
 
 
 def _epoch(path: Path) -> int | None:
-    """None where there is none, or none that can be read."""
+    """None if the file is missing or unreadable."""
     try:
         with path.open("rb") as file:
             text = file.read(32)

@@ -104,7 +104,7 @@ def test_every_wrong_key_is_named_with_its_table_and_the_nearest_right_one(tmp_p
         ("[[settings]]\nsystem = 'zookeeper'", "zookeeper is not simulated"),
         (
             "[[settings]]\nsystem = 'tests.toys.claimant:Claimant'\non = ['hosts']\n[simulator]\nprocesses = 0",
-            "that would be bent",
+            "that would be skewed",
         ),
         ("[[settings]]\nservers = [5]\n[hosts]\nensembles = ['lab:3']", "too small for every setting"),
         ("[[settings]]\nensemble = {observers = ['n5']}", "n5 is not one of the servers"),

@@ -67,7 +67,7 @@ def exit_code(command: str) -> object:
         (BISECT, ("bisect/bisect.json", "{", '{"a":' + DEEP), "nested too deep"),
         (BISECT, ("bisect/bisect.json", '"asked":1', '"asked":0'), "damaged"),
         (BISECT, ("bisect/bisect.json", "0.3.11", "a;b"), "damaged"),
-        (SYSTEM, ("thing.toml", "looks = '", "looks = '{address}*"), "placeholders"),
+        (SYSTEM, ("thing.toml", "no_leader = '", "no_leader = '{address}*"), "placeholders"),
     ],
 )
 def test_a_damaged_file_is_refused(

@@ -88,7 +88,7 @@ def test_every_wrong_key_of_a_plan_is_named_with_the_nearest_right_one(tmp_path:
         ("[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['kil']", "there is no 'kil' (did you mean kill?)"),
         (
             "system = 'tests.toys.claimant:Claimant'\n[hosts]\nmake = 'lab:3'\n[nemesis]\nkinds = ['clock']",
-            "that would be bent",
+            "that would be skewed",
         ),
         (
             "[hosts]\nmake = 'vms:3'\n[nemesis]\nkinds = ['host-clock']",

@@ -52,7 +52,7 @@ MINE = "--yes-i-own-these-hosts"
 TOUCH = "touch marker"
 PYTHON = "open('marker', 'w').close()\n"
 PLUG_IN = f"{PYTHON}from onethrone.harness.systems.etcd.system import Etcd as X\n"
-DESCRIBED = f"user = 'root'\nstart = '{TOUCH}'\n[says]\nleads = 'leads (?P<epoch>\\d+)'\n"
+DESCRIBED = f"user = 'root'\nstart = '{TOUCH}'\n[patterns]\nleads = 'leads (?P<epoch>\\d+)'\n"
 
 Command = Callable[..., tuple[object, str]]
 

@@ -113,10 +113,10 @@ start = ""
 id = "{sid}"
 ports = [3888]
 detect_s = 1.5
-[says]
+[patterns]
 leads = 'Have quorum of supporters.* last processed zxid: (?P<epoch>0x[0-9a-f]+)00000000'
 follows = 'Peer state changed: following - broadcast'
-looks = 'QuorumPeer@\d+\] - LOOKING'
+no_leader = 'QuorumPeer@\d+\] - LOOKING'
 [claims]
 unique-leader = "always"
 """

@@ -42,8 +42,8 @@ start = ""
 ready = "{LISTENS}"
 ports = [7001]
 detect_s = 0.1
-says.leads = 'leader is {{id}} in epoch (?P<epoch>\d+)'
-says.follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
+patterns.leads = 'leader is {{id}} in epoch (?P<epoch>\d+)'
+patterns.follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
 claims.unique-leader = "always"
 """
 KILLS = Schedule(1, 3, 0.5, 0.0, 0.5, 0.5, tuple(Fault(f"f{n}", "kill", n / 10, 0.05, "oldest") for n in (1, 2)))

@@ -17,7 +17,7 @@ detect_s = 1.0
 start = '''
 if [ {host} = n2 ]; then echo "the Leader is now n1"; else echo "leader is n1 in epoch 1"; fi
 echo "compaction done"; exec sleep 600'''
-[says]
+[patterns]
 leads = 'leader is {id} in epoch (?P<epoch>\d+)'
 follows = 'leader is (?P<leader>\w+) in epoch (?P<epoch>\d+)'
 [claims]
@@ -31,7 +31,7 @@ def test_one_host_whose_log_is_not_understood_stops_the_run_before_the_first_fau
     ended = onethrone("run", "--plan", tmp_path / "plan.toml", "--results", tmp_path / "results", "--quiet")
     assert ended.returncode == 254, ended.stdout + ended.stderr
     assert "n2: what its server reports is not understood, for example: the Leader is now n1\n" in ended.stderr
-    assert "Check the patterns under [says]." in ended.stderr
+    assert "Check the patterns under [patterns]." in ended.stderr
     run = tmp_path / "results" / "latest"
     assert not [op for op in read(run) if op.process == "nemesis"]
     assert check(run).valid == "unknown", "the servers are not accused of having no leader"

@@ -7,10 +7,12 @@ import subprocess
 import sys
 from importlib import metadata
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from onethrone.harness import UsageError
+from onethrone.harness.runs import scheduling
 from onethrone.harness.systems import registry
 from onethrone.harness.systems.base import (
     Ensemble,
@@ -122,3 +124,38 @@ def test_the_events_of_our_server_are_told_apart_from_lines_that_are_damaged() -
         (bad,) = log.parse(line)
         assert isinstance(bad, UnreadableLine)
         assert len(bad.line) <= 500
+
+
+class WrittenForVersion2(Claimant):
+    """It would inherit `unsupported_faults`, and lose its own."""
+
+    def cannot(self, host: str) -> dict[str, str]:
+        return {"kill": "it never starts again"}
+
+    def data(self, host: str) -> str:
+        return "data"
+
+
+def test_a_plug_in_with_methods_of_0_2_is_rejected_with_their_new_names() -> None:
+    with pytest.raises(UsageError, match=r"cannot\(\) was renamed to unsupported_faults\(\).*\n.*data_dir\(\)"):
+        registry.load(f"{__name__}:WrittenForVersion2")
+
+
+def test_so_is_a_lifecycle_in_a_class_of_its_own() -> None:
+    class Disks:
+        def disk(self, host: str) -> tuple[str, ...]:
+            return ("vote.json",)
+
+    class WithDisks(Claimant):
+        def lifecycle(self) -> Any:
+            return Disks()
+
+    with pytest.raises(UsageError, match=r"Disks: disk\(\) was renamed to state_files\(\)"):
+        scheduling.usable_capabilities({}, WithDisks(Claimant.Settings(), THREE))
+
+
+def test_a_plug_in_with_imports_of_0_2_learns_what_to_import(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "old_imports.py").write_text("from harness.systems.base import Said\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    with pytest.raises(UsageError, match=r"plug-ins import onethrone\.systems"):
+        registry.load("old_imports:Mine")

@@ -204,8 +204,8 @@ def test_the_vote_of_the_term_before_is_not_taken_for_one_of_the_new_term() -> N
 def test_a_file_that_is_just_written_says_nothing_and_one_that_stays_empty_has_lost_all() -> None:
     empty = dict.fromkeys(file(1), b"")
     assert watched(file(3, N1), empty, file(4, N1)) == [GrantedEpoch(3, N1), GrantedEpoch(4, N1)]
-    assert list(VoteFiles(N1).left(empty)) == [StoredState(0, None, GrantedEpoch(0, None), "S1")]
-    assert list(VoteFiles(N1).left(file(5, N2))) == [StoredState(5, None, GrantedEpoch(5, N2), "S1")]
+    assert list(VoteFiles(N1).after_exit(empty)) == [StoredState(0, None, GrantedEpoch(0, None), "S1")]
+    assert list(VoteFiles(N1).after_exit(file(5, N2))) == [StoredState(5, None, GrantedEpoch(5, N2), "S1")]
 
 
 def test_a_server_is_known_in_its_cluster_by_the_hash_of_its_name() -> None:

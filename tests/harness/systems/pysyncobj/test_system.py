@@ -110,12 +110,12 @@ def test_hosts_get_the_library_of_the_release_and_our_server_in_one_archive() ->
 @pytest.mark.pypi
 def test_an_archive_with_another_hash_than_the_pinned_one_is_refused() -> None:
     with pytest.raises(UsageError, match=r"not the pysyncobj 0\.3\.14 that we know"):
-        pypi.fetch(release.PROJECT, "0.3.14", {"0.3.14": "0" * 64})
+        pypi.fetch_release(release.PROJECT, "0.3.14", {"0.3.14": "0" * 64})
 
 
 @pytest.mark.pypi
 def test_releases_are_listed_from_the_oldest() -> None:
-    known = pypi.releases(release.PROJECT)
+    known = pypi.list_releases(release.PROJECT)
     assert [version for version in known if version in release.PINNED] == list(release.PINNED)
 
 

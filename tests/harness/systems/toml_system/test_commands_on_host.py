@@ -69,7 +69,7 @@ def running(python: str, start: str, **more: Any) -> Iterator[Server]:
     """In a folder that every user may enter, as those of runs are."""
     folder = Path("/tmp") / f"described-{time.monotonic_ns()}"
     folder.mkdir(0o755)
-    commands = {"user": USER, "start": start, "ready": "", "ask": "", "every_s": 0.1, "files": {}, "clients": None}
+    commands = {"user": USER, "start": start, "ready": "", "poll": "", "every_s": 0.1, "files": {}, "clients": None}
     (folder / "commands.json").write_text(json.dumps(commands | more))
     program = folder / "commands_on_host.py"
     shutil.copy(commands_on_host.__file__, program)
@@ -129,15 +129,15 @@ def test_it_is_ready_when_the_command_succeeds(python: str) -> None:
 
 @pytest.mark.parametrize("command", ["sleep 1000", "yes", "sleep 1000 & echo hello", DAEMON])
 def test_a_command_that_hangs_or_prints_without_end_has_no_answer(command: str) -> None:
-    with running(sys.executable, "sleep 1000", ask=command) as server:
+    with running(sys.executable, "sleep 1000", poll=command) as server:
         server.wait(lambda: len(server.events()) > 1)
         answer = server.events()[1]
         assert answer["answer"] is None
-        assert answer["took_s"] < commands_on_host.ASK_S + 15
+        assert answer["took_s"] < commands_on_host.POLL_DEADLINE_S + 15
 
 
 def test_a_command_that_changes_its_directory_changes_nobody_elses(python: str) -> None:
-    with running(python, "sleep 1000", ask="pwd; cd /") as server:
+    with running(python, "sleep 1000", poll="pwd; cd /") as server:
         server.wait(lambda: len(server.events()) > 2)
         assert {event["answer"] for event in server.events()[1:]} == {f"{server.folder}/data\n"}
 
@@ -153,7 +153,7 @@ def test_a_server_that_prints_without_end_is_ended() -> None:
 def test_a_server_ends_when_its_time_is_over(python: str) -> None:
     with running(python, "sleep 1000 & sleep 1000", for_s=0.5) as server:
         assert server.process.wait(30) == 128 + signal.SIGKILL
-        assert server.events()[-1] == {"ended": "the time of the server is over"}
+        assert server.events()[-1] == {"ended": "the server's time is up"}
         server.wait(lambda: not server.group())
 
 
@@ -190,7 +190,7 @@ def test_clients_write_and_read_with_commands(python: str) -> None:
 
 def test_a_question_that_cannot_be_started_has_no_answer_and_is_asked_again(python: str) -> None:
     """If the questions ended in silence, the server would be judged by its last answer for the rest of the run."""
-    with running(python, "sleep 1000", ask="printf leader") as server:
+    with running(python, "sleep 1000", poll="printf leader") as server:
         server.wait(lambda: '"answer": "leader"' in server.log)
         (server.folder / "data").rename(server.folder / "away")
         server.wait(lambda: '"answer": null' in server.log)

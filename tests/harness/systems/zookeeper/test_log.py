@@ -245,8 +245,8 @@ def test_every_layout_tells_the_same(write: Callable[[str], str]) -> None:
     ours, theirs = Server(1), Server(1)
     for source, message in [*leader, *follower]:
         line = ours.line(source, message)
-        ours.read(line)
-        theirs.read(write(line))
+        ours.parse(line)
+        theirs.parse(write(line))
     assert len(ours.states) >= 10
     assert theirs.statements == ours.statements
 

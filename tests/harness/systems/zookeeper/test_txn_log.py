@@ -34,18 +34,18 @@ def found(tmp_path: Path, **logs: dict[str, bytes]) -> dict[str, dict[str, tuple
         for name, data in files.items():
             (folders[host] / name.replace("_", ".")).write_bytes(data)
     by_host: dict[str, dict[str, tuple[int, str]]] = {host: {} for host in logs}
-    for host, one in DataFolders().complaints(folders):
+    for host, one in DataFolders().errors(folders):
         by_host[host][one.signature] = (one.count, one.line)
     return by_host
 
 
 def test_writes_out_of_order_are_found_in_the_log_of_a_real_server() -> None:
-    assert [(host, one.signature, one.count, one.line) for host, one in DataFolders().complaints({"n2": RECORDED})] == [
+    assert [(host, one.signature, one.count, one.line) for host, one in DataFolders().errors({"n2": RECORDED})] == [
         ("n2", txn_log.OUT_OF_ORDER, 4, "log.100000001: 0x100000b90 after 0x100000c2a")
     ]
     entries = list(transactions((RECORDED / "log.100000001").read_bytes()))
     assert len(entries) == 8
-    assert all(one.whole and one.digest for one in entries)
+    assert all(one.intact and one.digest for one in entries)
 
 
 def test_logs_in_order_that_a_kill_cut_are_nothing_wrong(tmp_path: Path) -> None:
@@ -81,7 +81,7 @@ def test_a_transaction_is_the_same_on_every_server(tmp_path: Path) -> None:
     ours = HEADER + entry(1) + entry(2) + entry(3)
     theirs = HEADER + entry(1, b"delete") + entry(2, digest=8) + entry(3, digest=None)
     assert found(tmp_path, n1={"log_1": ours}, n2={"log_1": theirs})["n2"] == {
-        txn_log.TWO_OF_ONE: (1, "log.1: 0x1"),
+        txn_log.ZXID_REUSED: (1, "log.1: 0x1"),
         txn_log.TWO_DIGESTS: (1, "log.1: 0x2: 7 and 8"),
     }
 

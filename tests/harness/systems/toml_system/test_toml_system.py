@@ -42,27 +42,27 @@ THING = r"""
 start = "thingd --me {id} --peers {peers} --friends {others} --join {first} ${HOME}"
 
 [peers]
-each = "{id}={address}:7000"
+format = "{id}={address}:7000"
 
-[says]
+[patterns]
 leads = 'I lead term (?P<epoch>\d+)'
 follows = ['(?P<leader>\w+) leads term (?P<epoch>\d+)', 'somebody leads']
-looks = 'election begins'
+no_leader = 'election begins'
 votes = 'vote for (?P<leader>\w+) in (?P<epoch>\d+)'
-complains = 'panic.*'
+error = 'panic.*'
 """
 
 ASKED = r"""
 start = "thingd"
-ask.command = "thingctl status"
-ask.every_s = 0.5
+poll.command = "thingctl status"
+poll.every_s = 0.5
 
-[says]
+[patterns]
 leads = '''
 "role": "leader"
 "term": (?P<epoch>\d+)'''
 follows = '"leader": "(?P<leader>\w+)", "term": (?P<epoch>\d+)'
-looks = '"role": "candidate"'
+no_leader = '"role": "candidate"'
 """
 
 
@@ -154,13 +154,13 @@ def test_a_pattern_of_several_lines_is_one_event_in_a_log() -> None:
     """Each line once, the last one at the end; what an earlier attempt said is forgotten."""
     pattern = Pattern("vote for me in (?P<epoch>\\d+)\nelected")
     lines = ("elected", "vote for me in 3", "noise", "vote for me in 4", "elected", "elected")
-    assert [pattern.line(line) for line in lines] == [None, None, None, None, {"epoch": "4"}, None]
+    assert [pattern.match_line(line) for line in lines] == [None, None, None, None, {"epoch": "4"}, None]
 
 
 def test_no_pattern_takes_longer_than_its_text_allows() -> None:
     """Backtracking would take 2 ** 200000 steps."""
     began = time.thread_time()
-    assert Pattern("(a|a)*(a*)*b").line("a" * 200_000) is None
+    assert Pattern("(a|a)*(a*)*b").match_line("a" * 200_000) is None
     assert time.thread_time() - began < 5
 
 
@@ -240,9 +240,9 @@ def test_every_mistake_is_said_at_once_with_its_line(tmp_path: Path) -> None:
     text = """stat = "x"
 start = 3
 ports = [1, 70000]
-[says]
+[patterns]
 leads = '(a'
-looks = '(?P<term>x)'
+no_leader = '(?P<term>x)'
 votes = 'v'
 [clients]
 write = "x"
@@ -259,13 +259,13 @@ unique = "always"
         "1: stat: there is no such key (did you mean start?)",
         "2: start: needs a string, not 3",
         "3: ports: above 0, at most 65535, not 70000",
-        "5: [says] leads: is not a pattern that RE2 reads: missing ): (a",
-        "6: [says] looks: has a group 'term'; it may have none",
-        "7: [says] votes: needs the groups leader and epoch: to whom the server gave its vote, and in which epoch",
+        "5: [patterns] leads: is not a valid RE2 pattern: missing ): (a",
+        "6: [patterns] no_leader: has a group 'term'; it may have none",
+        "7: [patterns] votes: needs the groups leader and epoch: whom the server voted for, and in which epoch",
         "8: [clients] read_all: is missing; leave out [clients], or give write, read and read_all",
         "12: [claims] unique-leader: needs \"always\", not '10s'",
         "13: [claims] convergence: needs the longest time that it may take, as in \"10s\", not 'soon'",
-        "14: [claims] epochs: needs a plug-in: a file cannot say what it rests on",
+        "14: [claims] epochs: needs a plug-in: patterns cannot provide the data to judge it",
         "15: [claims] unique: there is no such promise (did you mean unique-leader?)",
         "16: files: needs names below the working directory, not '../x'",
     ]
@@ -275,14 +275,14 @@ unique = "always"
     ("text", "says"),
     [
         ("", "start: is missing"),
-        ('start = "x"', "says: is missing"),
-        ('start = "x"\nsays = 3', "needs a table"),
-        ('start = "x"\nclients = 3\n[says]\nleads = "x"', "clients: needs a table"),
-        ('start = "x"\n[says]\nleads = ""', "is empty"),
-        ('start = "x"\n[says]\nleads = "(?=x)"', "RE2"),
-        ('start = "x"\nname = "a/b"\n[says]\nleads = "x"', "name: needs"),
-        ('start = "x"\n[says]\nleads = "x"\n[claims]\ndurability = "always"', "needs [clients]"),
-        ('start = "x"\n[says]\nleads = "x"\n[claims]\nconvergence = nan', "needs the longest time"),
+        ('start = "x"', "patterns: is missing"),
+        ('start = "x"\npatterns = 3', "needs a table"),
+        ('start = "x"\nclients = 3\n[patterns]\nleads = "x"', "clients: needs a table"),
+        ('start = "x"\n[patterns]\nleads = ""', "is empty"),
+        ('start = "x"\n[patterns]\nleads = "(?=x)"', "RE2"),
+        ('start = "x"\nname = "a/b"\n[patterns]\nleads = "x"', "name: needs"),
+        ('start = "x"\n[patterns]\nleads = "x"\n[claims]\ndurability = "always"', "needs [clients]"),
+        ('start = "x"\n[patterns]\nleads = "x"\n[claims]\nconvergence = nan', "needs the longest time"),
     ],
 )
 def test_a_file_that_cannot_be_used_says_why(tmp_path: Path, text: str, says: str) -> None:
@@ -312,9 +312,9 @@ def test_the_check_of_a_file_says_which_lines_became_what(capsys: pytest.Capture
         "    n1 leads term 7",
         "line 5: leads epoch 8",
         "    I lead term 8",
-        "line 6: complains: panic in line N",
+        "line 6: error: panic in line N",
         "    panic in line 7",
-        "never matched: [says] follows: somebody leads",
+        "never matched: [patterns] follows: somebody leads",
     ]
 
 
@@ -345,12 +345,12 @@ start = "echo I lead term 3; touch said; sleep 1000"
 write = "until test -e said; do sleep 0.02; done; touch v{value}"
 read = "ls v{value} | tr -d v"
 read_all = "ls no-such-folder"
-[says]
+[patterns]
 leads = 'lead term (?P<epoch>\\d+)'
 """
     )
     described, log, said = run_local_server(read(tmp_path / "thing.toml"), 2.0, f"{network()}.1")
-    assert [understood.words for understood in LogExplainer(described, "n1").read(log)] == ["leads epoch 3"]
+    assert [line.meaning for line in LogExplainer(described, "n1").explain(log)] == ["leads epoch 3"]
     assert said[:2] == ["[clients] write: wrote 1", "[clients] read: found 1"]
     assert said[2].startswith("[clients] read_all: failed: ls: ")
 
@@ -390,3 +390,39 @@ def test_the_plan_of_a_campaign_names_the_file_relative_to_itself(tmp_path: Path
     (tmp_path / "night.toml").write_text('[[settings]]\nname = "a"\nsystem = "thing.toml"\n')
     (settings,) = document.read(tmp_path / "night.toml", Plan)["settings"]
     assert settings["system"] == str(tmp_path / "thing.toml")
+
+
+# ---- the keys of 0.2 -------------------------------------------------------------------------------------------------
+
+OLD = """start = "thingd {peers}"
+[peers]
+each = "{id}"
+between = ";"
+[ask]
+command = "thingctl status"
+[says]
+leads = 'I lead'
+looks = 'election begins'
+complains = 'panic'
+"""
+
+
+def test_every_old_key_is_an_error_that_names_the_new_one(tmp_path: Path) -> None:
+    names = ("format", "separator", "poll", "patterns", "no_leader", "error")
+    problems = refused(tmp_path, OLD)
+    assert [problem.partition(":")[0] for problem in problems] == ["3", "4", "5", "7", "9", "10"]
+    assert all(name in problem for name, problem in zip(names, problems, strict=True)), problems
+
+
+def test_the_copy_in_a_run_of_0_2_still_works_and_so_does_a_copy_of_it(tmp_path: Path) -> None:
+    run, elsewhere = tmp_path / "run", tmp_path / "elsewhere"
+    run.mkdir()
+    elsewhere.mkdir()
+    (run / "thing.toml").write_text(OLD)
+    (run / "plan.toml").write_text('system = "thing.toml"\n')
+    (run / "history.jsonl").touch()
+    old = read(run / "thing.toml")
+    assert (old.peers.separator, old.poll.command) == (";", "thingctl status")
+    assert (old.patterns.no_leader, old.patterns.error) == (("election begins",), ("panic",))
+    save(Plan(system=str(run / "thing.toml")), elsewhere / "plan.toml")
+    assert read(elsewhere / "thing.toml") == old

@@ -9,8 +9,8 @@ import onethrone.checker.reported_errors
 from onethrone.harness.cli.check import render
 from onethrone.harness.report import write_report
 from onethrone.harness.systems.base import HostTime, ReportedError
-from onethrone.harness.systems.error_signatures import LENGTH_MAX, PER_SIGNATURE_MAX, SIGNATURES_MAX
-from onethrone.harness.systems.zookeeper.error_lines import LINE_MAX, ErrorLines
+from onethrone.harness.systems.log_parsing import LENGTH_MAX, LINE_MAX, PER_SIGNATURE_MAX, SIGNATURES_MAX
+from onethrone.harness.systems.zookeeper.error_lines import ErrorDetector
 from tests.checker.story import good
 from tests.harness.systems.zookeeper.log_lines import PEER, Server, vote
 
@@ -28,7 +28,7 @@ def log(server: Server, *lines: tuple[str, str, str] | str) -> list[str]:
             server.parse(line)
         else:
             level, source, message = line
-            server.parse(server.line(source, message).replace(" - INFO ", f" - {level} ", 1))
+            server.parse(server.entry(source, message).replace(" - INFO ", f" - {level} ", 1))
     return [s.signature for s in server.statements[before:] if isinstance(s, ReportedError)]
 
 
@@ -98,14 +98,14 @@ def test_complaints_are_bounded() -> None:
     at = HostTime(1)
 
     def complain(*messages: str) -> list[ReportedError]:
-        found = [complaints.line(at, "ERROR", "X", message, message) for message in messages]
+        found = [complaints.entry(at, "ERROR", "X", message, message) for message in messages]
         return [one for one in found if one is not None]
 
-    complaints = ErrorLines()
+    complaints = ErrorDetector()
     assert len(complain(*["the same"] * (PER_SIGNATURE_MAX + 50))) == PER_SIGNATURE_MAX
     others = complain(*("other " + chr(1000 + n) for n in range(SIGNATURES_MAX + 50)))
     assert len(others) == SIGNATURES_MAX - 1
-    complaints = ErrorLines()
+    complaints = ErrorDetector()
     (long,) = complain("long" * 1000, "")
     assert (len(long.signature), len(long.line)) == (LENGTH_MAX, LINE_MAX)
 

@@ -1,0 +1,106 @@
+"""What log parsers share: timestamps, limits on reported errors, and the error for a log that cannot be parsed.
+
+>>> without_numbers("raft: tocommit(17) is out of range [lastIndex(12)]")
+'raft: tocommit(N) is out of range [lastIndex(N)]'
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+
+from onethrone.harness import UsageError
+from onethrone.harness.systems.base import HostTime, ReportedError
+
+PER_SIGNATURE_MAX = 1000
+"""Maximum number of errors with the same signature that are reported for one server."""
+SIGNATURES_MAX = 100
+"""Maximum number of different signatures for one server."""
+LENGTH_MAX = 300
+"""Maximum number of characters in a signature, or in a sample of a log."""
+LINE_MAX = 500
+"""Maximum number of characters of a log line that go into the history."""
+
+_NUMBER = re.compile(r"\b(?:0x[0-9a-f]+|\d+)(?:\.\d+)*", re.IGNORECASE)
+_ABOUT_ELECTIONS = re.compile(r"lead|follow|elect|primary|master|candidate", re.IGNORECASE)
+
+
+def unix_ns(moment: datetime) -> int:
+    """Convert a log line's timestamp for `HostTime.wall_ns`, without the rounding errors of a float.
+
+    Args:
+        moment: A time with a time zone.
+
+    Returns:
+        Nanoseconds since 1970.
+
+    Raises:
+        ValueError: The time has no time zone.
+    """
+    if moment.tzinfo is None:
+        raise ValueError("no time zone")
+    return int(moment.timestamp()) * 1_000_000_000 + moment.microsecond * 1000
+
+
+def without_numbers(message: str) -> str:
+    """Turn an error message into a signature, so that errors that differ only in numbers are grouped.
+
+    Args:
+        message: The message, without its timestamp.
+
+    Returns:
+        The message with `N` in place of every number.
+    """
+    return _NUMBER.sub("N", message)
+
+
+class ErrorLimiter:
+    """Keeps one server's errors from flooding the history: at most 100 signatures, and 1000 errors for each."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[str] = Counter()
+
+    def report(self, at: HostTime, signature: str, line: str) -> list[ReportedError]:
+        """Report an error, unless a limit has been reached.
+
+        Args:
+            at: When the error was logged.
+            signature: A text that groups errors of the same kind.  It is truncated to 300 characters.
+            line: The line of the log.  It is truncated to 500 characters.
+
+        Returns:
+            The error in a list for `yield from`, or an empty list.
+        """
+        signature = signature[:LENGTH_MAX]
+        if signature not in self._counts and len(self._counts) >= SIGNATURES_MAX:
+            return []
+        self._counts[signature] += 1
+        return [ReportedError(at, signature, line[:LINE_MAX])] if self._counts[signature] <= PER_SIGNATURE_MAX else []
+
+
+class UnreadableLog(UsageError):
+    """No state could be parsed from the logs of some servers.  A run would blame them for our parser's failure.
+
+    Args:
+        samples: One line from each such log, by host.  Empty for an empty log.
+        remedy: What the user should do about it.
+    """
+
+    def __init__(self, samples: Mapping[str, str], remedy: str) -> None:
+        self.samples = dict(samples)
+        super().__init__("\n".join(_problem(host, line) for host, line in samples.items()), remedy=remedy)
+
+
+def sample_line(lines: Iterable[str]) -> str:
+    """The line that best shows what the parser missed: the last one about an election, or else the last one."""
+    texts = [line.strip() for line in lines if line.strip()]
+    return next(filter(_ABOUT_ELECTIONS.search, reversed(texts)), texts[-1] if texts else "")
+
+
+def _problem(host: str, line: str) -> str:
+    if not line:
+        return f"{host}: its server has reported nothing"
+    printable = "".join(char if char.isprintable() else " " for char in line[:LENGTH_MAX])
+    return f"{host}: what its server reports is not understood, for example: {printable}"
