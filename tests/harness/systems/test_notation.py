@@ -64,7 +64,7 @@ def test_every_command_and_plan_reads_the_same_system(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("mine").mkdir()
-    Path("mine/thing.toml").write_text('start = "thing"\nsays.leads = "I lead"\n')
+    Path("mine/thing.toml").write_text('start = "thing"\npatterns.leads = "I lead"\n')
     plan = read(text)
     assert (Path(plan.system).name, plan.hosts.systems) == (name, by_host)
     assert {key: getattr(plan.system_settings, key) for key in settings} == settings

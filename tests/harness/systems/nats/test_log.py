@@ -266,7 +266,7 @@ def test_a_release_that_cannot_be_had_is_refused_with_what_to_do(monkeypatch: py
 
 
 def test_debians_release_comes_before_those_of_pypi(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pypi, "releases", lambda project: ("2.10.25", "2.12.4"))
+    monkeypatch.setattr(pypi, "list_releases", lambda project: ("2.10.25", "2.12.4"))
     assert Nats(NatsSettings(), Ensemble({})).releases() == ("2.9.10", "2.10.25", "2.12.4")
 
 

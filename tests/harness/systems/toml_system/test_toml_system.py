@@ -356,7 +356,7 @@ leads = 'lead term (?P<epoch>\\d+)'
 
 
 def test_a_server_that_does_not_start_is_said_to_have_ended(tmp_path: Path) -> None:
-    (tmp_path / "thing.toml").write_text('start = "no-such-thing"\nsays.leads = "x"\n')
+    (tmp_path / "thing.toml").write_text('start = "no-such-thing"\npatterns.leads = "x"\n')
     _, log, (said,) = run_local_server(read(tmp_path / "thing.toml"), 30.0)
     assert said.endswith("with exit code 127")
     assert "no-such-thing" in log

@@ -28,7 +28,7 @@ def log(server: Server, *lines: tuple[str, str, str] | str) -> list[str]:
             server.parse(line)
         else:
             level, source, message = line
-            server.parse(server.entry(source, message).replace(" - INFO ", f" - {level} ", 1))
+            server.parse(server.line(source, message).replace(" - INFO ", f" - {level} ", 1))
     return [s.signature for s in server.statements[before:] if isinstance(s, ReportedError)]
 
 
