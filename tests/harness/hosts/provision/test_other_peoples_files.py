@@ -57,7 +57,7 @@ def test_no_lab_is_kept_where_another_user_could_change_its_ssh_config(tmp_path:
         Lab.up(1, tmp_path).down()
 
 
-@pytest.mark.parametrize("mark", ['{"name": "mine"}', "[]", "text"])
+@pytest.mark.parametrize("marker", ['{"name": "mine"}', "[]", "text"])
 def test_down_refuses_a_folder_whose_lab_json_is_somebody_elses(tmp_path: Path, marker: str) -> None:
     precious = folder_with(tmp_path / "project", marker)
     assert not supervisor.is_abandoned(str(precious.parent))

@@ -130,7 +130,7 @@ def test_a_wrong_text_is_refused_with_the_reason_and_what_to_do(text: str, says:
     assert time.thread_time() - began < 10
 
 
-@pytest.mark.parametrize("words", [["run"], ["hosts", "check"], ["hosts", "up", "--dir", "x"]])
+@pytest.mark.parametrize("argv", [["run"], ["hosts", "check"], ["hosts", "up", "--dir", "x"]])
 @pytest.mark.parametrize("text", ["lab", "lab:0", "lab:99999999999", "lba:5"])
 def test_every_command_refuses_a_wrong_text_alike(argv: list[str], text: str) -> None:
     done = onethrone(*argv, "--hosts", text)
