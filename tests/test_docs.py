@@ -6,7 +6,6 @@ capitals in a path or a command (`tests/bugs/NAME.json`, `onethrone shrink RUN`)
 """
 
 from __future__ import annotations
-
 import ast
 import re
 import shlex
@@ -14,15 +13,22 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 from typing import Any
-
 import click
 import pytest
-
 from onethrone.harness.cli.commands import onethrone as program
+from onethrone.harness.plan.schema import Plan
+from onethrone.nemesis import schedule
+from onethrone.nemesis.faults import Fault
 
 ROOT = Path(__file__).parents[1]
 FOLDERS = ("node", "nemesis", "checker", "harness", "tests", "docs", "tools")
-PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "SECURITY.md", *sorted(ROOT.glob("docs/*.md"))]
+PAGES = [
+    ROOT / "README.md",
+    ROOT / "CONTRIBUTING.md",
+    ROOT / "SECURITY.md",
+    ROOT / "results/README.md",
+    *sorted(ROOT.glob("docs/*.md")),
+]
 
 every_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
 
@@ -35,14 +41,14 @@ COMMAND = re.compile(r"(?<![\w/.-])onethrone((?: +[^|&;)#`\n]+)?)")
 
 def words_in_code(page: Path) -> Iterator[str]:
     """What stands in backticks, outside of fences."""
-    for found in CODE.finditer(FENCE.sub("", page.read_text(encoding="utf-8"))):
-        yield found.group(1)
+    for match in CODE.finditer(FENCE.sub("", page.read_text(encoding="utf-8"))):
+        yield match.group(1)
 
 
 # ---- files, functions, modules, links --------------------------------------------------------------------------------
 
 
-def is_there(path: str) -> bool:
+def exists(path: str) -> bool:
     if (ROOT / path).exists():
         return True
     pattern = PLACEHOLDER.sub("*", path).replace("...", "*").rstrip("/")
@@ -52,22 +58,22 @@ def is_there(path: str) -> bool:
 @cache
 def defined(file: Path) -> frozenset[str]:
     """The qualified names of a module's classes, functions, and names that are assigned at its top."""
-    found: set[str] = set()
+    names: set[str] = set()
 
     def gather(body: list[ast.stmt], prefix: str) -> None:
         for node in body:
             if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
-                found.add(prefix + node.name)
+                names.add(prefix + node.name)
             if isinstance(node, ast.ClassDef):
                 gather(node.body, f"{prefix}{node.name}.")
             targets = node.targets if isinstance(node, ast.Assign) else [getattr(node, "target", None)]
-            found.update(prefix + target.id for target in targets if isinstance(target, ast.Name))
+            names.update(prefix + target.id for target in targets if isinstance(target, ast.Name))
 
     gather(ast.parse(file.read_text(encoding="utf-8")).body, "")
-    return frozenset(found)
+    return frozenset(names)
 
 
-def module_or_name_is_there(dotted: str) -> bool:
+def module_or_name_exists(dotted: str) -> bool:
     """Whether `a.b.c` is a module or package, or a name that one defines."""
     parts = dotted.split(".")
     for split in range(len(parts), 0, -1):
@@ -79,19 +85,19 @@ def module_or_name_is_there(dotted: str) -> bool:
     return False
 
 
-def missing_of(word: str) -> bool:
+def is_missing(word: str) -> bool:
     """Whether a word in backticks means something of ours that is not there."""
     path, _, name = word.partition(":")
     if path in FOLDERS or (path.partition("/")[0] in FOLDERS and "/" in path and " " not in path):
-        if not is_there(path):
+        if not exists(path):
             return True
         return bool(name) and path.endswith(".py") and name not in defined(ROOT / path)
     if re.fullmatch(r"[\w-]+\.py:[\w.]+", word):
         return not (ROOT / path).exists() or name not in defined(ROOT / path)
-    if re.fullmatch(r"(node|nemesis|checker|harness|tests)(\.\w+)+", word):
-        return not module_or_name_is_there(word)
-    if module := re.match(r"python -m ((?:node|nemesis|checker|harness)(?:\.\w+)+)", word):
-        return not module_or_name_is_there(module.group(1))
+    if re.fullmatch(r"(onethrone\.)?(node|nemesis|checker|harness|tests)(\.\w+)+", word):
+        return not module_or_name_exists(word)
+    if module := re.match(r"python -m (onethrone(?:\.\w+)+)", word):
+        return not module_or_name_exists(module.group(1))
     return False
 
 
@@ -105,7 +111,7 @@ def files_of_the_reader(page: Path) -> set[str]:
 @every_page
 def test_files_functions_and_modules_that_a_page_names_exist(page: Path) -> None:
     words = set(words_in_code(page)) - files_of_the_reader(page)
-    assert sorted(word for word in words if missing_of(word)) == []
+    assert sorted(word for word in words if is_missing(word)) == []
 
 
 @every_page
@@ -131,6 +137,30 @@ def test_the_index_has_every_page() -> None:
     assert {page.name for page in ROOT.glob("docs/*.md")} - {"index.md"} - listed == set()
 
 
+def test_the_glossary_is_short() -> None:
+    entries = re.findall(r"^\| (?!word )", (ROOT / "docs/glossary.md").read_text(encoding="utf-8"), re.MULTILINE)
+    assert 0 < len(entries) <= 45
+
+
+def documented_keys(section: str) -> set[str]:
+    return set(re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE))
+
+
+def test_the_reference_of_plans_has_every_key() -> None:
+    top, *sections = re.split(r"^### `\[(\w+)\]`", (ROOT / "docs/plans.md").read_text(encoding="utf-8"), flags=re.M)
+    tables = dict(zip(sections[::2], sections[1::2], strict=True))
+    assert documented_keys(top) | set(tables) == set(Plan.__struct_fields__) - {"system_settings"}
+    for name, section in tables.items():
+        assert documented_keys(section) == set(getattr(Plan(), name).__struct_fields__), name
+
+
+def test_the_reference_of_schedules_has_every_key_and_a_valid_example(tmp_path: Path) -> None:
+    text = (ROOT / "docs/schedules.md").read_text(encoding="utf-8")
+    assert documented_keys(text) == {*schedule.Schedule.__struct_fields__, *Fault.__struct_fields__}
+    (tmp_path / "schedule.json").write_text(re.findall(r"```json\n(.*?)```", text, re.DOTALL)[0])
+    assert len(schedule.load(tmp_path / "schedule.json").faults) == 2
+
+
 def test_every_step_of_the_walks_names_a_function() -> None:
     """So that the walks cannot become prose that nothing checks."""
     text = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
@@ -151,7 +181,7 @@ def shown_commands(page: Path) -> Iterator[str]:
     for fence in FENCE.findall(text):
         for line in fence.splitlines():
             if line.lstrip().startswith(("$ ", "onethrone ")):
-                yield from (found.group(1) for found in COMMAND.finditer(re.sub(r" #.*| {3,}.*", "", line)))
+                yield from (match.group(1) for match in COMMAND.finditer(re.sub(r" #.*| {3,}.*", "", line)))
     for line in FENCE.sub("", text).splitlines():
         if line.startswith("    onethrone "):
             yield re.sub(r" {3,}.*", "", line.strip())[len("onethrone") :]
@@ -165,14 +195,14 @@ def command_of(words: list[str]) -> tuple[click.Command, list[str], click.Contex
     command: click.Command = program
     context = click.Context(command, info_name="onethrone")
     while isinstance(command, click.Group) and words and not words[0].startswith("-"):
-        found = command.get_command(context, words[0])
-        assert found is not None, f"there is no command {words[0]}"
-        command, words = found, words[1:]
+        subcommand = command.get_command(context, words[0])
+        assert subcommand is not None, f"there is no command {words[0]}"
+        command, words = subcommand, words[1:]
         context = click.Context(command, info_name=command.name, parent=context)
     return command, words, context
 
 
-def wrong(arguments: str) -> str:
+def usage_error(arguments: str) -> str:
     """What is wrong with a command line; "" when nothing is.
 
     Options, their values and the number of arguments are checked.  Files need not exist, and a command that is only
@@ -207,21 +237,21 @@ def check_value(param: click.Parameter, context: click.Context, value: Any) -> N
 
 @every_page
 def test_command_lines_that_a_page_shows_are_accepted(page: Path) -> None:
-    problems = {command: wrong(command) for command in shown_commands(page)}
+    problems = {command: usage_error(command) for command in shown_commands(page)}
     assert {command: problem for command, problem in problems.items() if problem} == {}
 
 
 def every_option() -> set[str]:
-    found = {"-h", "--help"}
-    waiting: list[click.Command] = [program]
+    options = {"-h", "--help"}
+    pending: list[click.Command] = [program]
     context = click.Context(program)
-    while waiting:
-        command = waiting.pop()
+    while pending:
+        command = pending.pop()
         for param in command.params:
-            found.update([*param.opts, *param.secondary_opts])
+            options.update([*param.opts, *param.secondary_opts])
         if isinstance(command, click.Group):
-            waiting += filter(None, (command.get_command(context, name) for name in command.list_commands(context)))
-    return found
+            pending += filter(None, (command.get_command(context, name) for name in command.list_commands(context)))
+    return options
 
 
 @every_page
@@ -239,9 +269,9 @@ def test_targets_of_make_that_a_page_shows_exist(page: Path) -> None:
 
 
 def test_a_wrong_command_line_is_noticed() -> None:
-    assert "no command" in wrong(" torment --hosts lab:5")
-    assert "--houses" in wrong(" run --houses lab:5")
-    assert "'x'" in wrong(" simulate --seed x")
-    assert "unexpected" in wrong(" check a b")
-    assert wrong(" report --to edn")  # the path is required
-    assert not wrong(" simulate --seed N")
+    assert "no command" in usage_error(" torment --hosts lab:5")
+    assert "--houses" in usage_error(" run --houses lab:5")
+    assert "'x'" in usage_error(" simulate --seed x")
+    assert "unexpected" in usage_error(" check a b")
+    assert usage_error(" completion --install")  # SHELL is required
+    assert not usage_error(" simulate --seed N")

@@ -1,0 +1,26 @@
+# `pre-commit install` runs these before each commit.  They use the locked tools in .venv, which `make check` installs.
+repos:
+  - repo: local
+    hooks:
+      - id: ruff-check
+        name: ruff check
+        entry: .venv/bin/ruff check --fix --force-exclude
+        language: system
+        types: [python]
+      - id: ruff-format
+        name: ruff format
+        entry: .venv/bin/ruff format --force-exclude
+        language: system
+        types: [python]
+      - id: mypy
+        name: mypy
+        entry: .venv/bin/mypy
+        language: system
+        types: [python]
+        pass_filenames: false
+      - id: import-linter
+        name: the floor plan
+        entry: .venv/bin/lint-imports
+        language: system
+        types: [python]
+        pass_filenames: false
