@@ -29,9 +29,9 @@ ON_REQUEST := attach or benchmark or long_journey or vms
 test: $(TOOLS) host-packages ## Style, types, unit tests, journeys and a real run; needs only what `make run` needs
 	@$(MAKE) --jobs=3 --keep-going check pytest-lab pytest-rest MARKERS='not ($(EXTRA) or $(ON_REQUEST))'
 
-test-all: test ## That, and the slow tests, real systems, the browser, containers and the compiled build
+test-all: test ## That, and the slow tests, real systems, the browser, containers, the compiled build and the docs
 	@$(MAKE) test-packages
-	@$(MAKE) --jobs=2 --output-sync compiled image
+	@$(MAKE) --jobs=2 --output-sync compiled image docs
 	@$(MAKE) pytest MARKERS='($(EXTRA)) and not ($(ON_REQUEST))'
 
 check: $(TOOLS) ## Style, types and the rules for imports
@@ -44,6 +44,9 @@ compiled: $(TOOLS) ## Compile the simulator's inner loop to C
 	@tools/require cc:gcc /usr/include/stdio.h:libc6-dev
 	@$(VENV)/bin/python -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")' 2>/dev/null || tools/require -f python3-dev
 	$(VENV)/bin/onethrone compile
+
+docs: $(TOOLS) ## Build the documentation site into build/site
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
 
 help: ## List these targets
 	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' Makefile
@@ -126,6 +129,9 @@ stalls: $(TOOLS) host-packages test-packages ## Planted bugs and correct systems
 
 findings: $(TOOLS) host-packages test-packages ## Reproduce each bug of docs/findings.md three times (30 minutes)
 	$(BIN)/python -m tests.findings
+
+lint-workflow: ## Check the GitHub workflow; needs actionlint
+	actionlint .github/workflows/*.yml
 
 audit: ## Look up known vulnerabilities of the locked packages; needs the internet
 	$(PYTHON) -m venv build/audit
