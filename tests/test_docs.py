@@ -6,6 +6,7 @@ capitals in a path or a command (`tests/bugs/NAME.json`, `onethrone shrink RUN`)
 """
 
 from __future__ import annotations
+
 import ast
 import re
 import shlex
@@ -13,8 +14,10 @@ from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 from typing import Any
+
 import click
 import pytest
+
 from onethrone.harness.cli.commands import onethrone as program
 from onethrone.harness.plan.schema import Plan
 from onethrone.nemesis import schedule
