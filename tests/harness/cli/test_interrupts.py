@@ -32,7 +32,7 @@ BEGIN = """if True:
         "click",
         "onethrone.harness.cli.options",
         "onethrone.harness.cli.simulate",
-        "nemesis.schedule",
+        "onethrone.nemesis.schedule",
     ],
 )
 def test_ctrl_c_while_modules_are_loaded_prints_no_traceback(tmp_path: Path, module: str) -> None:
