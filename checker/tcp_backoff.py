@@ -1,6 +1,6 @@
 """Notes on connections that TCP's retransmission backoff kept silent after a partition had ended.
 
-Such a connection can prolong an election although no fault is active (RFC 6298, section 5.5).
+Such a connection can prolong an election although no fault is active (RFC 6298, section 5).
 
 >>> backoff = BackoffNotes()
 >>> silent = {"10.42.0.2:3888": 14_670, "10.42.0.3:2888": 17_680, "10.42.0.3:3888": 15_160}

@@ -70,7 +70,7 @@ class Verdict(msgspec.Struct, omit_defaults=True):
 
     @property
     def longest(self) -> LongestTimes:
-        """The longest real time without a leader, and the longest judged wait."""
+        """The longest real time without a leader, and the longest wait of a healthy majority."""
         return next((LongestTimes.of(r) for r in self.results if r.name == "convergence"), LongestTimes())
 
     @property

@@ -4,7 +4,7 @@ The rule (docs/history.md, "convergence").  The *healthy majority* M (`ClusterSt
 voters that all reach each other, while every other voter is down, paused, or cut from all of M in both directions.  M
 has *converged* when one member is the established leader, in broadcast, and every other member follows it in its epoch.
 M must never be without such a leader for longer than the bound.  This is the liveness that ZAB and Raft promise to a
-connected majority (Raft paper, sections 2 and 5.6), with a deadline:
+connected majority (sections 2 and 5.6 of the Raft paper), with a deadline:
 
     window:        |------------ M = {n1,n2,n3} has to have a leader -------|
     converged:             |====================|             |============|

@@ -85,3 +85,17 @@ def test_every_f_effect_and_promise_is_documented() -> None:
 
 def test_each_promise_has_its_rule_in_the_order_of_the_results() -> None:
     assert tuple(re.findall(r"^### `([a-z-]+)`$", PAGE.split("## What must hold")[1], re.MULTILINE)) == PROMISE_NAMES
+
+
+def test_every_section_that_the_checker_cites_exists() -> None:
+    headings = set(re.findall(r"^#+ `?([^`\n]+)`?$", PAGE, re.MULTILINE))
+    source = " ".join(word for file in Path(checker.__path__[0]).rglob("*.py") for word in file.read_text().split())
+    cited = set(re.findall(r'docs/history\.md, "([^"]+)"', source))
+    assert len(cited) > 20
+    assert cited - headings == set()
+
+
+def test_every_link_within_the_page_has_its_heading() -> None:
+    headings = re.findall(r"^#+ (.+)$", PAGE, re.MULTILINE)
+    anchors = {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+    assert set(re.findall(r"\]\(#([\w-]+)\)", PAGE)) - anchors == set()
